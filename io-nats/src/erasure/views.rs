@@ -1,7 +1,7 @@
-//! Which erasures of aggregates each store of views has finished. A store that is away has not, whoever else responds.
+//! Which erasures each store of views has finished, and the files of its process. A store that is away has not, whoever else responds.
 //!
 //! ```text
-//! $KV.TENANT_ERASURE.node.views.<hash>   {"store": …, "revision": …}   written by a projection node
+//! $KV.TENANT_ERASURE.node.views.<hash>   {"store": …, "revision": …, "files": …}   written by a projection node
 //! ```
 //!
 //! A store counts while one of its views, or its process, is a member that is not retired. A retired view is built again before it
@@ -14,7 +14,7 @@ use cloudlysis_core::Wall;
 use cloudlysis_core::members::{Kind, Registration, State};
 use cloudlysis_core::wire::id::derive_hex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What a projection node says about its store.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -25,8 +25,29 @@ pub struct ViewReport {
     pub process: Option<String>,
     /// Its views have nothing of the aggregates whose [records](super::records) have at most this revision.
     pub revision: u64,
-    /// When they reached that revision.
+    pub files: FilesReport,
+    /// When it was written.
     pub at: Wall,
+}
+
+/// How far a process has rewritten its files, so that they have no copies of removed rows.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct FilesReport {
+    /// As [`ViewReport::revision`], for the files of its views and aggregates.
+    pub revision: u64,
+    /// For each partition, the time until which the files have nothing that its runner has erased. `None` if the process has
+    /// only views.
+    pub sagas: Option<BTreeMap<u32, Wall>>,
+    /// Whether its stores are so large that a rewrite is not worth waiting for.
+    pub is_slow: bool,
+}
+
+impl FilesReport {
+    /// Whether the files may have what the runner of a partition has erased at this time.
+    #[must_use]
+    pub fn may_have_sagas(&self, partition: u32, erased_at: Wall) -> bool {
+        self.sagas.as_ref().is_some_and(|sagas| sagas.get(&partition).is_none_or(|until| *until < erased_at))
+    }
 }
 
 /// A store for which the report of an erasure waits.
@@ -44,14 +65,23 @@ pub struct ViewStore {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ViewStores {
     pub counted: Vec<ViewStore>,
-    /// The revisions that the retired ones have reported.
-    pub retired: Vec<u64>,
+    pub retired: Vec<ViewStore>,
 }
 
 impl ViewStore {
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.report.as_ref().map_or(0, |report| report.revision)
+    }
+
+    #[must_use]
+    pub fn files(&self) -> Option<&FilesReport> {
+        self.report.as_ref().map(|report| &report.files)
+    }
+
+    #[must_use]
+    pub fn files_revision(&self) -> u64 {
+        self.files().map_or(0, |files| files.revision)
     }
 }
 
@@ -79,7 +109,7 @@ impl ViewStores {
             if states.iter().any(|state| *state != State::Retired) {
                 stores.counted.push(store);
             } else if !states.is_empty() {
-                stores.retired.push(store.revision());
+                stores.retired.push(store);
             }
         }
         stores
@@ -111,8 +141,16 @@ impl AggregateErasures {
     pub async fn view_stores(&self) -> Result<ViewStores, ErasureError> {
         let members =
             Vec::from_iter(self.members.list().await?.into_iter().map(|member| member.registration));
+        Ok(ViewStores::of(&members, &self.view_reports().await?))
+    }
+
+    /// The last reports of all stores, also of retired ones.
+    ///
+    /// # Errors
+    /// If the broker refuses a request or does not answer.
+    pub async fn view_reports(&self) -> Result<Vec<ViewReport>, ErasureError> {
         let reports = self.values_of(&format!("{PREFIX}node.views.*")).await?;
-        Ok(ViewStores::of(&members, &Vec::from_iter(reports.into_iter().map(|(_, report)| report))))
+        Ok(reports.into_iter().map(|(_, report)| report).collect())
     }
 }
 
@@ -131,7 +169,7 @@ mod tests {
             store: "views".to_owned(),
             process: Some("aggregates".to_owned()),
             revision: 7,
-            at: Wall::default(),
+            ..ViewReport::default()
         };
 
         for (process, view, is_away) in [

@@ -67,6 +67,7 @@ pub(super) fn common(app: Arc<App>, broker: JetStreamClient) -> Result<Common, V
         reloading: Reloading::Nothing,
         hold: OutboxHold::default(),
         member_store: None,
+        other_stores: None,
         placed: PartitionTenants::all(),
         erased: Erased::default(),
     })

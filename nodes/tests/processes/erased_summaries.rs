@@ -66,6 +66,11 @@ pub(crate) async fn all_replicas_agree_after_an_erasure(world: World) {
         "{caveats}"
     );
 
+    // No process was restarted.
+    for data in ["a", "b"] {
+        assert_eq!(files_with_address(&world.data(data)), [] as [std::path::PathBuf; 0]);
+    }
+
     for node in [&first, &second] {
         for body in responses(node, "/v1/query/cities/Graz").await {
             assert_eq!((&body["row"], &body["stale"]), (&json!({ "registered": 1 }), &Value::Null), "{body}");
@@ -97,11 +102,4 @@ pub(crate) async fn all_replicas_agree_after_an_erasure(world: World) {
         if unclean_views(&report) == "null" { Ok(()) } else { Err(report.to_string()) }
     })
     .await;
-
-    stop(&mut first).await;
-    first.restart().await;
-    for data in ["a", "b"] {
-        let files = files_with_address(&world.data(data));
-        assert!(!files.iter().any(|file| file.to_string_lossy().contains("projection_")), "{files:?}");
-    }
 }

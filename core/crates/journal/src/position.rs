@@ -101,7 +101,7 @@ pub fn is_local_row(table: Table, key: &[u8]) -> bool {
 }
 
 /// Stages the record that all rows of a tenant are removed. Then the owner replaces the journal by a copy, and followers
-/// rewrite their files at their next start.
+/// rewrite their files.
 pub fn record_erased_tenant(now: Wall, batch: &mut WriteBatch) {
     for key in [TENANT_ERASED_AT, ERASED_AT] {
         batch.put(Table::Meta, key, &now.as_ms().to_be_bytes());

@@ -2,6 +2,7 @@
 //! clears its cache when any node has done that. [`cloudlysis_io_nats::erasure::aggregates`] has the protocol.
 
 mod claims;
+pub mod files;
 
 use crate::admin::aggregates::Aggregates;
 use claims::ClaimIndex;
@@ -12,6 +13,7 @@ use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, Draft, ErasedAg
 use cloudlysis_io_nats::task;
 use cloudlysis_process::erasure::Failures;
 use cloudlysis_process::telemetry;
+use files::OtherStores;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
@@ -27,7 +29,7 @@ const MEASURE_EVERY: Duration = Duration::from_secs(5);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Follows the bucket until the partition ends.
-pub async fn follow(aggregates: Aggregates, inputs: mpsc::WeakSender<Input>) {
+pub async fn follow(aggregates: Aggregates, inputs: mpsc::WeakSender<Input>, stores: Option<OtherStores>) {
     let broker = aggregates.broker.clone();
     let mut delays = Delays { measured_at: Instant::now(), warned_at: Instant::now() };
     telemetry::unfinished_erasure(Duration::ZERO);
@@ -37,6 +39,7 @@ pub async fn follow(aggregates: Aggregates, inputs: mpsc::WeakSender<Input>) {
         aggregates,
         claims: ClaimIndex::default(),
         inputs,
+        stores,
         idle_at: None,
         cleaned_at: None,
         claims_watched: 0,
@@ -106,6 +109,7 @@ struct Follower {
     aggregates: Aggregates,
     claims: ClaimIndex,
     inputs: mpsc::WeakSender<Input>,
+    stores: Option<OtherStores>,
     /// The revision of the bucket at which nothing was left to do.
     idle_at: Option<u64>,
     cleaned_at: Option<Instant>,
@@ -179,6 +183,9 @@ impl Follower {
         // A bucket that was replaced counts its revisions from the beginning.
         let applied = if applied > last_revision { 0 } else { applied };
         let Some((revision, erased)) = self.erasures.announced_after(applied).await? else {
+            if let Some(stores) = &self.stores {
+                stores.set_aggregates(self.aggregates.snapshots.rewrites(), last_revision);
+            }
             return Ok(false);
         };
 

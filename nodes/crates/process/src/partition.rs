@@ -204,6 +204,29 @@ struct PartitionRunner<M: Machine, E, C> {
     clock: Clock,
 }
 
+/// A machine, and what its loop keeps between the turns.
+struct Running<M: Machine> {
+    driver: Driver<M>,
+    reported_marks: MarkCounts,
+    backlog: Backlog<M::Input>,
+    told_to_stop: bool,
+    stored_at_recovery: u64,
+    recovered_at: Instant,
+}
+
+impl<M: Machine> Running<M> {
+    fn new(driver: Driver<M>, statistics: &Statistics) -> Self {
+        Self {
+            driver,
+            reported_marks: MarkCounts::default(),
+            backlog: Backlog::new(),
+            told_to_stop: false,
+            stored_at_recovery: statistics.stored(),
+            recovered_at: Instant::now(),
+        }
+    }
+}
+
 /// Why a machine no longer runs.
 enum Ended {
     /// All senders of inputs were dropped.
@@ -280,7 +303,24 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         let mut ended = match self.recover(&mut writer, checks).await {
             Ok(driver) => {
                 self.notify_previous_callers();
-                self.run_machine(driver, &mut writer, &statistics).await
+                let mut machine = Running::new(driver, &statistics);
+
+                let ended = loop {
+                    if let Err(ended) = self.run_turns(&mut machine, &mut writer, &statistics).await {
+                        break ended;
+                    }
+
+                    // The writer has the file open.
+                    drop(writer);
+                    let started = Instant::now();
+                    if let Err(error) = store.continue_rewrite() {
+                        return error.into();
+                    }
+                    Self::report_blocked(&mut machine.driver, started);
+                    writer = store.writer(self.commits);
+                };
+                self.report_marks(&machine.driver, &mut machine.reported_marks);
+                ended
             }
             Err(ended) => ended,
         };
@@ -369,19 +409,6 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         });
     }
 
-    /// Runs turns until the machine ends, and then reports its last coverage marks.
-    async fn run_machine(
-        &mut self,
-        mut driver: Driver<M>,
-        store: &mut Writer<'_>,
-        statistics: &Statistics,
-    ) -> Ended {
-        let mut reported_marks = MarkCounts::default();
-        let ended = self.run_turns(&mut driver, &mut reported_marks, store, statistics).await;
-        self.report_marks(&driver, &mut reported_marks);
-        ended
-    }
-
     /// Exports the coverage marks, and logs new ones that need manual action.
     fn report_marks(&self, driver: &Driver<M>, reported: &mut MarkCounts) {
         telemetry::marks(self.name, reported, driver.marks());
@@ -390,18 +417,16 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
     }
 
     /// The loop of one machine: it publishes the state, receives inputs, begins a requested drain, and runs a turn.
+    /// Returns `Ok` after a checkpoint, if the store can continue its rewrite.
     async fn run_turns(
         &mut self,
-        driver: &mut Driver<M>,
-        reported_marks: &mut MarkCounts,
+        machine: &mut Running<M>,
         store: &mut Writer<'_>,
         statistics: &Statistics,
-    ) -> Ended {
+    ) -> Result<(), Ended> {
+        let Running { driver, reported_marks, backlog, told_to_stop, stored_at_recovery, recovered_at } =
+            machine;
         let mut inputs = Vec::with_capacity(E::TURN_INPUTS_MAX);
-        let mut backlog = Backlog::new();
-        let mut told_to_stop = false;
-        let stored_at_recovery = statistics.stored();
-        let recovered_at = Instant::now();
 
         // This time is in the past, so that the first iteration updates the metrics.
         let mut observed_at = Instant::now().checked_sub(OBSERVE_INTERVAL).unwrap_or_else(Instant::now);
@@ -414,53 +439,56 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
             }
 
             // When the machine has drained for a reload, it is replaced.
-            let drained = self.drain_report(driver, told_to_stop);
+            let drained = self.drain_report(driver, *told_to_stop);
             if let Some(report) = drained
                 && let Some(reload) = self.reload.take()
             {
                 (reload.swap)();
                 self.replaced = Some((reload.done, report));
-                return Ended::Reloaded;
+                return Err(Ended::Reloaded);
             }
             if let Some(report) = drained.filter(|_| self.ownership.is_some()) {
                 self.publish_status(driver, None);
-                return Ended::Drained(report);
+                return Err(Ended::Drained(report));
             }
 
             // A recovery does not prove that the store works: it writes only one row, which may fit although the failed
             // write does not, or may fit only into the journal.
             if self.store_error.is_some()
-                && (statistics.stored() > stored_at_recovery || recovered_at.elapsed() >= STORE_ERROR_SHOWN)
+                && (statistics.stored() > *stored_at_recovery || recovered_at.elapsed() >= STORE_ERROR_SHOWN)
             {
                 self.store_error = None;
             }
             self.publish_status(driver, drained);
 
             if !self.holds_requests() {
-                self.buffer.release(&mut backlog);
+                self.buffer.release(backlog);
             }
-            if let Err(ended) = self.receive(driver, store, observed_at, &mut inputs, &mut backlog).await {
-                return ended;
-            }
+            self.receive(driver, store, observed_at, &mut inputs, backlog).await?;
 
             // A stop or a reload may have come during the wait. It applies before the received inputs.
             let started = Instant::now();
             let stop = *self.stop.borrow_and_update();
             self.accept_reload(stop.is_some());
             if self.holds_requests() {
-                self.buffer.hold(&mut backlog, E::is_request);
+                self.buffer.hold(backlog, E::is_request);
             }
 
             // A stop and a reload both drain the machine. It is told only once.
             let drain_deadline = stop.or(self.reload.as_ref().map(|reload| reload.deadline));
-            if !told_to_stop && let Some(deadline) = drain_deadline {
-                told_to_stop = true;
+            if !*told_to_stop && let Some(deadline) = drain_deadline {
+                *told_to_stop = true;
                 let remaining_ms = deadline.saturating_duration_since(started).as_millis();
                 backlog.push_front(E::stopped(u64::try_from(remaining_ms).unwrap_or(u64::MAX)));
             }
 
-            if let Err(ended) = self.turn(driver, store, &mut backlog, started).await {
-                return ended;
+            self.turn(driver, store, backlog, started).await?;
+
+            if store.rewrite_deadline().is_some_and(|at| at <= Instant::now()) {
+                self.checkpoint_between_turns(driver, store)?;
+                if !store.has_journaled_turns() {
+                    return Ok(());
+                }
             }
         }
     }
@@ -577,6 +605,9 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         let mut wake = self.clock.instant_of(deadline).min(observed_at + IDLE_OBSERVE_INTERVAL);
         if let Some(ownership) = &self.ownership {
             wake = wake.min(ownership.deadline());
+        }
+        if let Some(rewrite) = store.rewrite_deadline() {
+            wake = wake.min(rewrite);
         }
         if self.sweeping.is_unfinished() {
             // Rows of erased tenants are removed after turns, so the next turn must not wait.

@@ -24,6 +24,7 @@ use cloudlysis_backends::admin::signal_service::{Quota, UncheckedSignals};
 use cloudlysis_backends::admin::{self, grpc, http};
 use cloudlysis_backends::aggregate::{Commands, unknown};
 use cloudlysis_backends::erasure;
+use cloudlysis_backends::erasure::files::OtherStores;
 use cloudlysis_backends::projection::{ProjectionAdapter, Queries, RowObserver};
 use cloudlysis_backends::runner::{Application, OutboxHold, RunnerAdapter, Targets, Watcher};
 use cloudlysis_backends::upstream::Upstream;
@@ -78,6 +79,8 @@ pub struct Common {
     pub hold: OutboxHold,
     /// The store with which the process is in the list of members, if it is.
     pub member_store: Option<String>,
+    /// Only a process with all roles has them.
+    pub other_stores: Option<OtherStores>,
 }
 
 /// What a reload of a runner does.
@@ -332,7 +335,7 @@ pub fn aggregate(common: &Common, store: HeedStore) -> Result<(Node, Commands), 
         broker: common.broker.clone(),
         gas_max,
     };
-    task::spawn(erasure::follow(aggregates.clone(), sender.downgrade()));
+    task::spawn(erasure::follow(aggregates.clone(), sender.downgrade(), common.other_stores.clone()));
     task::spawn(claims::follow(aggregates.clone()));
 
     let erasures = Erasures::of(&store, &common.erased);
@@ -488,6 +491,10 @@ pub fn runner_with(
     };
     let adapter = RunnerAdapter::new(targets, &sender, Handle::current());
     follow_connection(&common.broker, &sender, |connected| runner::Input::ConnectionChanged { connected });
+
+    if let Some(stores) = &common.other_stores {
+        stores.set_runner(common.placed.partition(), store.rewrites());
+    }
 
     let snapshots = store.snapshots();
     let info = runner_parts::info(common, &store, application.clone());

@@ -6,6 +6,7 @@ use crate::node::{Common, Reloading};
 use axum::Router;
 use cloudlysis_backends::admin::deployments::Deployments;
 use cloudlysis_backends::admin::reload::Reloaders;
+use cloudlysis_backends::erasure::files::OtherStores;
 use cloudlysis_backends::runner::OutboxHold;
 use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::erasure::Erased;
@@ -35,6 +36,8 @@ pub(crate) struct Process {
     pub(crate) has_built_in_server: bool,
     /// The store with which it is in the list of members, if it is.
     pub(crate) member_store: Option<String>,
+    /// Only a process with all roles has them.
+    pub(crate) other_stores: Option<OtherStores>,
 }
 
 impl Process {
@@ -59,6 +62,7 @@ impl Process {
             },
             hold: OutboxHold::default(),
             member_store: self.member_store.clone(),
+            other_stores: self.other_stores.clone(),
             settings,
             placed,
             erased,

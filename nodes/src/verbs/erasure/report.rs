@@ -53,6 +53,19 @@ async fn remains_in_views(
     Ok(Some(all))
 }
 
+/// Several nodes report on the views and the files. Such a place is clean only if all of them say so.
+fn merge(places: &[Place]) -> Vec<Place> {
+    let mut merged = Vec::new();
+    for place in places {
+        let is_contradicted = place.clean_at.is_some()
+            && places.iter().any(|other| other.place == place.place && other.clean_at.is_none());
+        if !is_contradicted && !merged.contains(place) {
+            merged.push(place.clone());
+        }
+    }
+    merged
+}
+
 pub(super) struct Report {
     /// `None` from a node of an earlier release.
     erasure: Option<Erasure>,
@@ -111,12 +124,10 @@ impl Report {
             Some(erasure) => erasure.places.clone(),
             None => vec![Place::awaited("events", self.deleted_at(), "the aggregate nodes delete them")],
         };
-        let has_unfinished_views = places.iter().any(|place| place.place == VIEWS);
-        places.extend(
-            self.views().into_iter().filter(|place| place.clean_at.is_none() || !has_unfinished_views),
-        );
+        places.extend(self.views());
         places.extend(self.sagas());
-        places
+        places.extend(self.runner.iter().flat_map(|runner| runner.files.clone()));
+        merge(&places)
     }
 
     fn views(&self) -> Vec<Place> {
@@ -125,9 +136,7 @@ impl Report {
             return vec![Place::listed(VIEWS, None, remedy)];
         };
 
-        let mut unclean = Vec::from_iter(versions.iter().filter_map(|version| self.unclean_view(version)));
-        unclean.sort_by(|one, other| one.remedy.cmp(&other.remedy));
-        unclean.dedup();
+        let unclean = Vec::from_iter(versions.iter().filter_map(|version| self.unclean_view(version)));
         if unclean.is_empty() {
             // A view may have applied the erasure long after it has read it.
             vec![Place::awaited(VIEWS, self.deleted_at().map(|_| self.made_at), AFTER_EVENTS)]
@@ -182,7 +191,8 @@ impl Report {
     }
 
     fn sagas(&self) -> Vec<Place> {
-        let Some(ErasureRemains { is_searching, instances, changed_at, is_in_journal }) = &self.runner else {
+        let Some(ErasureRemains { is_searching, instances, changed_at, is_in_journal, .. }) = &self.runner
+        else {
             let remedy =
                 "sagas were not checked: that needs a runner behind --node, and the right `saga.list`";
             return vec![Place::listed("sagas", None, remedy)];

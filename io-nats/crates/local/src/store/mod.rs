@@ -10,7 +10,7 @@
 //!   are stored apart (`rows`).
 //! - No `NOSYNC` flag is set: a finished commit survives a power loss. A test checks the flags.
 //! - Opening applies the records of the journal that LMDB does not have yet, so every committed turn is visible.
-//! - The file reuses free pages, but never shrinks. It is rewritten by [`compact`], and at the next opening if removed rows
+//! - The file reuses free pages, but never shrinks. It is rewritten by [`compact`], and beside the writer if removed rows
 //!   must leave no copy.
 //! - The map doubles before it is full, up to a limit. If a turn still fills it, the turn is repeated after recovery,
 //!   because a full map is an ordinary [`StoreError`].
@@ -22,6 +22,7 @@
 mod block;
 mod copy;
 mod journal;
+mod new_file;
 mod packed;
 mod pages;
 mod readers;
@@ -29,12 +30,13 @@ mod rewrite;
 mod rows;
 #[cfg(test)]
 mod tests;
+mod tracked;
 mod visible;
 mod writer;
 
 pub use copy::CopyError;
 pub use readers::{Snapshots, Statistics, Usage};
-pub use rewrite::{CompactError, compact};
+pub use rewrite::{CompactError, Rewrites, compact};
 pub use writer::{Commits, Writer, WriterTxn};
 
 use cloudlysis_machine::store::{STORE_ID, Visit};
@@ -42,15 +44,18 @@ use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn, WriteBatch};
 use heed::types::Bytes;
 use heed::{CommitOrAbort, Database, Env, EnvOpenOptions, MdbError, WithoutTls};
 use journal::Journal;
+use rewrite::{Requests, Rewriter};
 use rows::{RowsTxn, get, scan};
 use std::convert::Infallible;
 use std::fs::{File, TryLockError};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 use thiserror::Error;
+use tracked::{ChangedKeys, TrackedTxn};
 use visible::Visible;
 
 /// The size of the memory map.
@@ -105,6 +110,8 @@ struct Shared {
     map_bytes_max: usize,
     page_bytes: usize,
     totals: Arc<Totals>,
+    /// Gets the keys of each commit while the file is rewritten.
+    changes: Mutex<Option<Sender<ChangedKeys>>>,
 }
 
 /// The open environment; `None` while it is reopened.
@@ -120,6 +127,7 @@ struct Totals {
     stored: AtomicU64,
     /// Which of the turns readers see, and how readers request the others.
     visible: Visible,
+    rewrites: Requests,
 }
 
 impl Shared {
@@ -127,7 +135,15 @@ impl Shared {
     fn write(&self) -> Result<(RowsTxn<'_>, RwLockReadGuard<'_, ()>), StoreError> {
         let growing = self.growing.read().unwrap_or_else(PoisonError::into_inner);
         let txn = self.env.write_txn().map_err(|error| store_error(&error))?;
-        Ok((RowsTxn::new(txn, &self.tables), growing))
+        let changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+
+        let txn = TrackedTxn::new(txn, &self.tables, changes);
+        Ok((RowsTxn::new(txn, &self.tables, &self.totals.rewrites), growing))
+    }
+
+    /// No transaction may be open.
+    fn track_changes(&self, changes: Option<Sender<ChangedKeys>>) {
+        *self.changes.lock().unwrap_or_else(PoisonError::into_inner) = changes;
     }
 
     /// The size of the file, with its free pages.
@@ -189,8 +205,16 @@ pub struct HeedStore {
     current: Current,
     totals: Arc<Totals>,
     journal: Journal,
+    rewriter: Rewriter,
     store_id: String,
-    _lock: File,
+    /// `None` after [`Self::close`].
+    lock: Option<File>,
+}
+
+impl Drop for HeedStore {
+    fn drop(&mut self) {
+        self.cancel_rewrite();
+    }
 }
 
 fn store_error(error: &heed::Error) -> StoreError {
@@ -247,17 +271,9 @@ impl HeedStore {
     /// [`OpenError`] if another process uses the directory, or if it cannot be opened.
     pub fn open(path: &Path, map: MapSize) -> Result<Self, OpenError> {
         create_directory(path).map_err(|source| OpenError::Io { path: path.to_owned(), source })?;
-        let mut store = Self::open_locked(path, map, lock(path)?)?;
-        if store.request_rewrite_if_erased() {
-            return Self::open_locked(path, map, store.close());
-        }
-        Ok(store)
-    }
+        let lock = lock(path)?;
 
-    fn open_locked(path: &Path, map: MapSize, lock: File) -> Result<Self, OpenError> {
         let lmdb = |source| OpenError::Lmdb { path: path.to_owned(), source };
-        rewrite::if_requested(path, map_bytes(path, map));
-
         let totals = Arc::default();
         let (shared, store_id) = open_shared(path, map, &totals).map_err(lmdb)?;
         let mut store = Self {
@@ -267,20 +283,22 @@ impl HeedStore {
             shared: Some(shared),
             totals,
             journal: Journal::at(path),
+            rewriter: Rewriter::default(),
             store_id,
-            _lock: lock,
+            lock: Some(lock),
         };
 
-        store.apply_journal().map_err(|source| OpenError::Journal { path: path.to_owned(), source })?;
+        let recovered = store.apply_journal().and_then(|()| store.rewrite_at_start());
+        recovered.map_err(|source| OpenError::Journal { path: path.to_owned(), source })?;
         Ok(store)
     }
 
     /// Closes the environment, and returns the lock of the directory. There must be no readers.
     #[must_use]
-    pub fn close(self) -> File {
-        let Self { _lock: lock, shared, current, .. } = self;
-        let closed = shared.map(|shared| shared.env.clone().prepare_for_closing());
-        drop(current);
+    pub fn close(mut self) -> File {
+        let lock = self.lock.take().expect("a store is closed once");
+        let closed = self.shared.as_ref().map(|shared| shared.env.clone().prepare_for_closing());
+        drop(self);
         closed.inspect(|closed| closed.wait());
         lock
     }
@@ -290,7 +308,7 @@ impl HeedStore {
     /// # Errors
     /// If it cannot be opened. Then the store is closed, and the caller must retry.
     pub fn reopen(&mut self) -> Result<(), OpenError> {
-        let lmdb = |source| OpenError::Lmdb { path: self.path.clone(), source };
+        self.cancel_rewrite();
 
         // From now on new readers get an error, and do not keep the environment open.
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = None;
@@ -301,12 +319,21 @@ impl HeedStore {
             closed.wait_timeout(CLOSE_TIMEOUT);
         }
 
-        let (shared, _) = open_shared(&self.path, self.map, &self.totals).map_err(lmdb)?;
+        let shared =
+            self.open_file().map_err(|source| OpenError::Lmdb { path: self.path.clone(), source })?;
         self.journal = Journal::at(&self.path);
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&shared));
-        self.shared = Some(shared);
+        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Some(shared);
         tracing::info!(directory = %self.path.display(), "the store was reopened");
         Ok(())
+    }
+
+    /// Opens the environment of a closed store.
+    fn open_file(&mut self) -> Result<Arc<Shared>, heed::Error> {
+        // A rewrite may have renamed the file. Commits are durable only if its name is.
+        File::open(&self.path)?.sync_all()?;
+
+        let (shared, _) = open_shared(&self.path, self.map, &self.totals)?;
+        Ok(Arc::clone(self.shared.insert(shared)))
     }
 
     /// `false` only after a failed [`Self::reopen`].
@@ -335,18 +362,20 @@ impl HeedStore {
         }
     }
 
-    /// Removes all rows, also the id of the store. The file is rewritten at the next start.
+    /// Removes all rows, also the id of the store, and requests a rewrite.
     ///
     /// # Errors
     /// If the store fails. Then it has all its rows, or none.
     pub fn clear(&mut self) -> Result<(), StoreError> {
+        self.cancel_rewrite();
+
         // Without its row, the epoch begins again, so the journal must not keep old records.
         self.writer(Commits::Each).remove_copies()?;
 
         let shared = self.opened();
         let (mut rows, _growing) = shared.write()?;
-        for table in shared.tables {
-            table.clear(&mut rows.txn).map_err(|error| store_error(&error))?;
+        for database in 0..TABLES {
+            rows.txn.clear(database).map_err(|error| store_error(&error))?;
         }
         commit(shared, rows)
     }
@@ -420,6 +449,7 @@ fn open_shared(
         map_bytes_max: map.max_bytes,
         page_bytes,
         totals: Arc::clone(totals),
+        changes: Mutex::new(None),
     };
     Ok((Arc::new(shared), store_id))
 }

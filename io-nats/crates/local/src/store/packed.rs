@@ -12,15 +12,16 @@
 //! - The keys of the blocks do not overlap, and no block is empty.
 
 use super::block::{self, Block, Row};
+use super::tracked::TrackedTxn;
 use heed::types::Bytes;
-use heed::{Database, Error, RoTxn, RwTxn};
+use heed::{Database, Error, RoTxn};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::Bound;
 
-/// The database with the blocks of a table.
+/// The database with the blocks of a table, and its index.
 #[derive(Clone, Copy)]
-pub(super) struct Blocks(pub(super) Database<'static, Bytes, Bytes>);
+pub(super) struct Blocks(pub(super) Database<'static, Bytes, Bytes>, pub(super) usize);
 
 /// A row of a scan.
 pub(super) type Scanned<'t> = Result<(Cow<'t, [u8]>, &'t [u8]), Error>;
@@ -54,7 +55,7 @@ impl Blocks {
             .flat_map(|block| rows_of(block).into_iter().rev()))
     }
 
-    pub(super) fn delete(self, txn: &mut RwTxn<'_>, key: &[u8]) -> Result<(), Error> {
+    pub(super) fn delete(self, txn: &mut TrackedTxn<'_>, key: &[u8]) -> Result<(), Error> {
         let Some((last_key, block)) = self.0.get_greater_than_or_equal_to(txn, key)? else { return Ok(()) };
         if block::find(block, key)?.is_none() {
             return Ok(());
@@ -66,7 +67,7 @@ impl Blocks {
     }
 
     /// Inserts or replaces rows that are in key order.
-    pub(super) fn insert(self, txn: &mut RwTxn<'_>, mut rows: Vec<Row<'_>>) -> Result<(), Error> {
+    pub(super) fn insert(self, txn: &mut TrackedTxn<'_>, mut rows: Vec<Row<'_>>) -> Result<(), Error> {
         // From the last block to the first one, so that each takes its rows off the end.
         while let Some((key, _)) = rows.last() {
             let block = match self.0.get_greater_than_or_equal_to(txn, key)? {
@@ -107,19 +108,15 @@ impl Blocks {
         Ok(Replacement { old, new })
     }
 
-    /// Turns the first block into rows of `table`. Returns whether there was one.
-    pub(super) fn unpack_first(
-        self,
-        txn: &mut RwTxn<'_>,
-        table: Database<'_, Bytes, Bytes>,
-    ) -> Result<bool, Error> {
+    /// Turns the first block into rows of the database `table`. Returns whether there was one.
+    pub(super) fn unpack_first(self, txn: &mut TrackedTxn<'_>, table: usize) -> Result<bool, Error> {
         let Some((last_key, block)) = self.0.first(txn)? else { return Ok(false) };
         let block = Block { last_key: last_key.to_vec(), bytes: block.to_vec() };
 
         for (key, value) in block::decode(&block.bytes)? {
-            table.get_or_put(txn, &key, value)?;
+            txn.put_if_absent(table, &key, value)?;
         }
-        self.0.delete(txn, &block.last_key)
+        txn.delete(self.1, &block.last_key)
     }
 }
 
@@ -130,11 +127,11 @@ struct Replacement {
 }
 
 impl Replacement {
-    fn write(self, blocks: Blocks, txn: &mut RwTxn<'_>) -> Result<(), Error> {
+    fn write(self, blocks: Blocks, txn: &mut TrackedTxn<'_>) -> Result<(), Error> {
         for key in &self.old {
-            blocks.0.delete(txn, key)?;
+            txn.delete(blocks.1, key)?;
         }
-        self.new.iter().try_for_each(|block| blocks.0.put(txn, &block.last_key, &block.bytes))
+        self.new.iter().try_for_each(|block| txn.put(blocks.1, &block.last_key, &block.bytes))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Access to a store beside its writer: snapshots of the committed rows, and statistics.
 
-use super::{Current, Tables, Totals, get, rows, scan, store_error};
+use super::{Current, Rewrites, Tables, Totals, get, rows, scan, store_error};
 use cloudlysis_machine::store::Visit;
 use cloudlysis_machine::{ReadTxn, StoreError, Table};
 use heed::{RoTxn, WithoutTls};
@@ -30,6 +30,11 @@ impl Snapshots {
     pub fn used_bytes(&self) -> u64 {
         let statistics = Statistics { current: Arc::clone(&self.current), totals: Arc::clone(&self.totals) };
         statistics.usage().used_bytes
+    }
+
+    #[must_use]
+    pub fn rewrites(&self) -> Rewrites {
+        Rewrites(Arc::clone(&self.totals))
     }
 
     /// Whether [`Self::read`] would have to wait for a checkpoint now.

@@ -1,38 +1,51 @@
-//! Rewrites the LMDB file of a data directory, so that removed rows leave no copy on disk, and free pages are given back.
+//! Online compaction: rewrites the LMDB file of a data directory, so that removed rows leave no copy on disk.
 //!
 //! ```text
-//! requested (marker file) ─► next start: every row is copied into a new file ─► it replaces the old file ─► marker removed
+//! request ─► pause ─► a thread fills a new file ─► between two turns: last changes, rename, journal overwritten ─► recorded
 //! ```
 //!
-//! LMDB keeps the bytes of removed rows in free pages, and in unused parts of other pages, until they are overwritten. A new
-//! file that contains only the remaining rows has no such copies.
+//! LMDB keeps the bytes of removed rows in free pages, and in unused parts of other pages, until they are overwritten. A
+//! [new file](super::new_file) that contains only the remaining rows has no such copies. A machine requests it by writing the
+//! row `erased_at`. A request during a rewrite needs the next one.
 //!
-//! After a crash the old or the new file is there, and both have all rows. The journal is not changed: the epoch in the file
-//! still matches its records.
+//! After a crash the old or the new file is there, and both have all rows and the same epoch of the journal. A request stays
+//! until it is recorded as done.
 //!
-//! Limits: the disk needs free space for another copy of the rows. At a start, the file has at most [`BYTES_MAX`], because a
-//! node does not answer its probes before its store is open. Otherwise the old file is used, and the next start tries it
-//! again. [`compact`] has no such limit.
+//! Limits: the disk needs room for another copy of the rows. On average, a store copies at most [`BYTES_PER_SECOND`].
 
-use super::{Commits, HeedStore, MapSize, OpenError, TABLES, map_bytes, open_env, open_tables};
+use super::new_file::NewFile;
+use super::{HeedStore, MapSize, OpenError, Shared, Totals};
 use cloudlysis_machine::store::ERASED_AT;
-use cloudlysis_machine::{ReadTxn, Store, Table};
-use heed::{Env, Error, PutFlags, WithoutTls};
+use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Wall};
+use heed::Error;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
-/// The marker file that requests a rewrite.
+/// The marker file of a request without the row `erased_at`.
 const MARKER: &str = "rewrite";
-/// The file with the value of the row `erased_at` for which the last rewrite was requested.
+/// The file with the value that the row `erased_at` had when the last finished rewrite began.
 const ERASED: &str = "erased";
 /// The directory in which the new file is written.
 const NEW_DIRECTORY: &str = "rewriting";
 const DATA: &str = "data.mdb";
-/// The largest file that is rewritten, in bytes. It takes some seconds.
-const BYTES_MAX: u64 = 1 << 30;
-/// Number of rows in one commit: the changes of a transaction are in memory.
-const ROWS_MAX: usize = 100_000;
+
+/// It limits the wear of the disk, and takes a few percent of a core.
+const BYTES_PER_SECOND: u64 = 4 << 20;
+/// A file up to this size is rewritten before its store is used. A node does not answer its probes meanwhile.
+const AT_START_BYTES_MAX: u64 = 1 << 30;
+/// A rewrite beside the writer leaves it this much of the disk.
+const RESERVE_BYTES: u64 = 64 << 20;
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
+/// The interval at which the writer looks for the end of the thread.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// How long new readers wait at first for the earlier ones to end. It doubles with each attempt.
+const READERS_WAIT_MIN: Duration = Duration::from_millis(20);
+const READERS_WAIT_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 pub enum CompactError {
@@ -48,12 +61,9 @@ pub enum CompactError {
 /// If the store cannot be opened, or the new file cannot be written.
 pub fn compact(directory: &Path) -> Result<[u64; 2], CompactError> {
     let before = file_bytes(directory);
+    let mut store = HeedStore::open(directory, MapSize::default())?;
 
-    // Opening applies the journal. Only the lock stays.
-    let _lock = HeedStore::open(directory, MapSize::default())?.close();
-
-    rewrite(directory, map_bytes(directory, MapSize::default()))
-        .map_err(|source| CompactError::Rewrite { path: directory.to_owned(), source })?;
+    store.rewrite_now().map_err(|source| CompactError::Rewrite { path: directory.to_owned(), source })?;
     Ok([before, file_bytes(directory)])
 }
 
@@ -61,65 +71,290 @@ fn file_bytes(directory: &Path) -> u64 {
     fs::metadata(directory.join(DATA)).map_or(0, |data| data.len())
 }
 
-impl HeedStore {
-    /// Overwrites the journal and requests a rewrite, if the machine has erased rows since the last one. Returns whether it
-    /// did. After an error the next start tries it again.
-    pub(super) fn request_rewrite_if_erased(&mut self) -> bool {
-        let stamp = self.begin().and_then(|txn| Ok(txn.get(Table::Meta, ERASED_AT)?.map(<[u8]>::to_vec)));
-        let Ok(Some(stamp)) = stamp else { return false };
-        let file = self.path.join(ERASED);
-        if fs::read(&file).is_ok_and(|done| done == stamp) {
-            return false;
-        }
+/// The requests of a store since it was opened, and how many of them are done.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    made: AtomicU64,
+    done: AtomicU64,
+    erased_until: Mutex<Option<Wall>>,
+    /// The size of the file after the last rewrite, or at the start.
+    file_bytes: AtomicU64,
+}
 
-        self.writer(Commits::Journaled).remove_copies().is_ok() && fs::write(file, stamp).is_ok()
+impl Requests {
+    pub(super) fn add(&self) {
+        self.made.fetch_add(1, Ordering::AcqRel);
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.made.load(Ordering::Acquire) > self.done.load(Ordering::Acquire)
+    }
+
+    fn set_done(&self, count: u64, stamp: Option<&[u8]>, file_bytes: u64) {
+        let time = stamp.and_then(<[u8]>::first_chunk).map(|ms| Wall::from_ms(u64::from_be_bytes(*ms)));
+        let mut erased_until = self.erased_until.lock().unwrap_or_else(PoisonError::into_inner);
+
+        *erased_until = time.max(*erased_until);
+        self.file_bytes.store(file_bytes, Ordering::Relaxed);
+        self.done.store(count, Ordering::Release);
     }
 }
 
-/// Requests a rewrite at the next start.
-pub(super) fn request(directory: &Path) -> io::Result<()> {
+/// Tells how far the rewrites of a store are. It does not keep the store open.
+#[derive(Clone, Debug)]
+pub struct Rewrites(pub(super) Arc<Totals>);
+
+impl Rewrites {
+    /// The number of requests so far. It includes those of every turn that a reader has seen.
+    #[must_use]
+    pub fn requested(&self) -> u64 {
+        self.0.rewrites.made.load(Ordering::Acquire)
+    }
+
+    /// Whether the files have no copy of what was removed before this number of requests.
+    #[must_use]
+    pub fn has_done(&self, requests: u64) -> bool {
+        self.0.rewrites.done.load(Ordering::Acquire) >= requests
+    }
+
+    /// The files have no copy of what the machine has erased until this time of its clock.
+    #[must_use]
+    pub fn erased_until(&self) -> Option<Wall> {
+        *self.0.rewrites.erased_until.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// About how long a request waits at most.
+    #[must_use]
+    pub fn interval(&self) -> Duration {
+        pause_for(self.0.rewrites.file_bytes.load(Ordering::Relaxed))
+    }
+}
+
+fn pause_for(file_bytes: u64) -> Duration {
+    Duration::from_secs(file_bytes.div_ceil(BYTES_PER_SECOND))
+}
+
+#[derive(Debug)]
+enum Stage {
+    Filling(JoinHandle<Result<NewFile, Error>>),
+    /// It waits for a moment without readers.
+    Filled(NewFile, Duration),
+}
+
+/// A rewrite that has begun.
+#[derive(Debug)]
+struct Running {
+    stage: Stage,
+    /// The number of requests at its beginning, and the value of `erased_at`.
+    requests: u64,
+    stamp: Option<Vec<u8>>,
+}
+
+/// The state of the rewrites of a store.
+#[derive(Debug, Default)]
+pub(super) struct Rewriter {
+    running: Option<Running>,
+    not_before: Option<Instant>,
+}
+
+impl Rewriter {
+    /// When [`HeedStore::continue_rewrite`] may have something to do.
+    pub(super) fn deadline(&self, requests: &Requests) -> Option<Instant> {
+        match self.running.as_ref().map(|running| &running.stage) {
+            Some(Stage::Filling(thread)) if !thread.is_finished() => Some(Instant::now() + LOOK_EVERY),
+            Some(Stage::Filling(_)) => Some(Instant::now()),
+            // The network simulation has only one thread.
+            None if cfg!(network_simulation) || !requests.is_waiting() => None,
+            Some(Stage::Filled(..)) | None => Some(self.not_before.unwrap_or_else(Instant::now)),
+        }
+    }
+}
+
+/// Requests a rewrite. The request survives a crash.
+pub(super) fn request(directory: &Path, requests: &Requests) -> io::Result<()> {
+    requests.add();
     File::create(directory.join(MARKER))?.sync_all()?;
     File::open(directory)?.sync_all()
 }
 
-/// Rewrites the file if this was requested. No process may have it open.
-pub(super) fn if_requested(directory: &Path, map_bytes: usize) {
-    if !directory.join(MARKER).exists() {
-        return;
-    }
-    let bytes = file_bytes(directory);
-    if bytes > BYTES_MAX {
-        tracing::warn!(directory = %directory.display(), bytes, "the store is too large to be rewritten: its file may contain copies of removed rows until you run `cloudlysis store compact`");
-        return;
+impl HeedStore {
+    #[must_use]
+    pub fn rewrites(&self) -> Rewrites {
+        Rewrites(Arc::clone(&self.totals))
     }
 
-    match rewrite(directory, map_bytes) {
-        Ok(()) => {
-            tracing::info!(directory = %directory.display(), "the store was rewritten: its file contains no copies of removed rows")
+    /// Whether [`Self::continue_rewrite`] has something to do now.
+    #[must_use]
+    pub fn is_rewrite_due(&self) -> bool {
+        self.rewriter.deadline(&self.totals.rewrites).is_some_and(|at| at <= Instant::now())
+    }
+
+    /// Begins a requested rewrite, or ends one whose new file is filled. A rewrite that fails is logged, and repeated later.
+    ///
+    /// # Errors
+    /// If the store fails. Then it must be [reopened](Self::reopen).
+    pub fn continue_rewrite(&mut self) -> Result<(), StoreError> {
+        self.apply_journal()?;
+
+        let result = match self.rewriter.running.take() {
+            None => self.begin_rewrite(),
+            Some(running) => self.try_to_finish(running),
+        };
+        if let Err(error) = result {
+            self.give_up_rewrite(&error);
         }
-        Err(error) => {
-            tracing::warn!(directory = %directory.display(), %error, "the store was not rewritten: its file may still contain copies of removed rows");
+        if self.is_open() { Ok(()) } else { Err(StoreError::Io) }
+    }
+
+    /// Finds the requests of earlier processes, and does them at once if the file is small. LMDB must have the whole journal.
+    pub(super) fn rewrite_at_start(&mut self) -> Result<(), StoreError> {
+        self.cancel_rewrite();
+        let stamp = self.erased_at()?;
+        let done = fs::read(self.path.join(ERASED)).ok();
+        let is_requested = self.path.join(MARKER).exists() || (stamp.is_some() && stamp != done);
+
+        let bytes = file_bytes(&self.path);
+        let requests = &self.totals.rewrites;
+        // Earlier releases have written that file before their rewrite, together with the marker.
+        let done = stamp.filter(|_| !is_requested);
+        requests.set_done(requests.made.load(Ordering::Acquire), done.as_deref(), bytes);
+
+        if is_requested {
+            requests.add();
+            if bytes <= AT_START_BYTES_MAX
+                && let Err(error) = self.rewrite_now()
+            {
+                self.give_up_rewrite(&error);
+            }
         }
+        if self.is_open() { Ok(()) } else { Err(StoreError::Io) }
+    }
+
+    /// Stops a running rewrite, and removes its file. Its request stays.
+    pub(super) fn cancel_rewrite(&mut self) {
+        // The thread ends when its channel is closed.
+        self.shared.iter().for_each(|shared| shared.track_changes(None));
+        if let Some(Running { stage: Stage::Filling(thread), .. }) = self.rewriter.running.take() {
+            drop(thread.join());
+        }
+        drop(remove(&self.path.join(NEW_DIRECTORY)));
+    }
+
+    fn give_up_rewrite(&mut self, error: &Error) {
+        let directory = self.path.display();
+        tracing::warn!(%directory, %error, "the store was not rewritten: its file may still contain copies of removed rows");
+
+        self.cancel_rewrite();
+        self.rewriter.not_before = Some(Instant::now() + PAUSE_AFTER_FAILURE);
+    }
+
+    fn erased_at(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
+        Ok(self.begin()?.get(Table::Meta, ERASED_AT)?.map(<[u8]>::to_vec))
+    }
+
+    /// Creates the new file, and tracks the changes from now on.
+    fn prepare_rewrite(&mut self, reserve_bytes: u64) -> Result<(NewFile, u64, Option<Vec<u8>>), Error> {
+        let requests = self.rewrites().requested();
+        let stamp = self.erased_at().map_err(io::Error::other)?;
+
+        let directory = self.path.join(NEW_DIRECTORY);
+        remove(&directory)?;
+        fs::create_dir(&directory)?;
+
+        let (sender, changes) = mpsc::channel();
+        self.opened().track_changes(Some(sender));
+        Ok((NewFile::create(self.opened(), &directory, changes, reserve_bytes)?, requests, stamp))
+    }
+
+    fn begin_rewrite(&mut self) -> Result<(), Error> {
+        let (mut file, requests, stamp) = self.prepare_rewrite(RESERVE_BYTES)?;
+        let old = Arc::clone(self.opened());
+
+        let fill = move || file.fill(&old).map(|()| file);
+        let thread = thread::Builder::new().name("rewrite".to_owned()).spawn(fill)?;
+        self.rewriter.running = Some(Running { stage: Stage::Filling(thread), requests, stamp });
+        Ok(())
+    }
+
+    /// Rewrites a store that has no readers yet.
+    fn rewrite_now(&mut self) -> Result<(), Error> {
+        let (mut file, requests, stamp) = self.prepare_rewrite(0)?;
+        file.fill(self.opened())?;
+        self.try_to_finish(Running { stage: Stage::Filled(file, READERS_WAIT_MAX), requests, stamp })
+    }
+
+    fn try_to_finish(&mut self, Running { stage, requests, stamp }: Running) -> Result<(), Error> {
+        let (mut file, wait) = match stage {
+            Stage::Filling(thread) => {
+                (thread.join().map_err(|_| io::Error::other("its thread panicked"))??, READERS_WAIT_MIN)
+            }
+            Stage::Filled(file, wait) => (file, wait),
+        };
+        file.catch_up(self.opened())?;
+
+        if let Some(file) = self.replace_file(file, wait)? {
+            let stage = Stage::Filled(file, READERS_WAIT_MAX.min(wait * 2));
+            self.rewriter.running = Some(Running { stage, requests, stamp });
+            self.rewriter.not_before = Some(Instant::now() + wait * 10);
+            return Ok(());
+        }
+        Ok(self.record_rewrite(requests, stamp.as_deref())?)
+    }
+
+    /// Closes both files, and opens the new one under the name of the old one. New readers wait meanwhile. Returns the file
+    /// if earlier readers have not ended within `wait`.
+    fn replace_file(&mut self, file: NewFile, wait: Duration) -> Result<Option<NewFile>, Error> {
+        let lock = Arc::clone(&self.current);
+        let mut current = lock.write().unwrap_or_else(PoisonError::into_inner);
+        if !await_readers(self.opened(), wait) {
+            return Ok(Some(file));
+        }
+
+        // The file system frees a file when its last handle is closed, which can take seconds.
+        let old_file = File::open(self.path.join(DATA))?;
+        *current = None;
+        self.shared = None;
+        drop(file);
+
+        let renamed = fs::rename(self.path.join(NEW_DIRECTORY).join(DATA), self.path.join(DATA));
+        *current = Some(self.open_file()?);
+        drop(current);
+
+        drop(thread::Builder::new().spawn(move || drop(old_file)));
+        renamed?;
+        Ok(None)
+    }
+
+    fn record_rewrite(&mut self, requests: u64, stamp: Option<&[u8]>) -> io::Result<()> {
+        remove(&self.path.join(NEW_DIRECTORY))?;
+        self.journal.wipe()?;
+
+        stamp.map_or(Ok(()), |stamp| fs::write(self.path.join(ERASED), stamp))?;
+        let marker = self.path.join(MARKER);
+        if self.rewrites().requested() == requests && marker.exists() {
+            fs::remove_file(marker)?;
+        }
+
+        let bytes = file_bytes(&self.path);
+        self.totals.rewrites.set_done(requests, stamp, bytes);
+        self.rewriter.not_before = Some(Instant::now() + pause_for(bytes));
+
+        let directory = self.path.display();
+        tracing::info!(%directory, "the store was rewritten: its file contains no copies of removed rows");
+        Ok(())
     }
 }
 
-/// Copies all rows into a new file, which then replaces the old one. `map_bytes` is the size of the map for both.
-fn rewrite(directory: &Path, map_bytes: usize) -> Result<(), Error> {
-    let fresh = directory.join(NEW_DIRECTORY);
-
-    // An interrupted rewrite may have left this directory.
-    remove(&fresh)?;
-    fs::create_dir_all(&fresh)?;
-    copy(directory, &fresh, map_bytes).inspect_err(|_| drop(remove(&fresh)))?;
-
-    // The marker is removed last, so that the rewrite is repeated after a crash.
-    fs::rename(fresh.join(DATA), directory.join(DATA))?;
-    File::open(directory)?.sync_all()?;
-    remove(&fresh)?;
-    if directory.join(MARKER).exists() {
-        fs::remove_file(directory.join(MARKER))?;
+/// Returns whether only the store and its `current` still use the environment.
+fn await_readers(shared: &Arc<Shared>, wait: Duration) -> bool {
+    let deadline = Instant::now() + wait;
+    while Arc::strong_count(shared) > 2 {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        thread::sleep(Duration::from_millis(1));
     }
-    Ok(())
+    true
 }
 
 fn remove(folder: &Path) -> io::Result<()> {
@@ -127,43 +362,4 @@ fn remove(folder: &Path) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
-}
-
-/// Copies every row. Both environments are closed when this returns.
-fn copy(from: &Path, to: &Path, map_bytes: usize) -> Result<(), Error> {
-    let old = open_env(from, map_bytes)?;
-    let new = open_env(to, map_bytes)?;
-    let copied = copy_rows(&old, &new);
-    old.prepare_for_closing().wait();
-    new.prepare_for_closing().wait();
-    copied
-}
-
-fn copy_rows(old: &Env<WithoutTls>, new: &Env<WithoutTls>) -> Result<(), Error> {
-    let (old_tables, _) = open_tables(old)?;
-    let (new_tables, _) = open_tables(new)?;
-
-    // The unnamed database of LMDB has one entry for each table. The rows of unknown tables would be lost.
-    if old.unnamed_database_stat().entries > TABLES {
-        let reason = "it has tables that this release does not know";
-        return Err(Error::Io(io::Error::new(io::ErrorKind::Unsupported, reason)));
-    }
-
-    let read_txn = old.read_txn()?;
-    let mut write_txn = new.write_txn()?;
-    let mut rows = 0_usize;
-    for (old_table, new_table) in old_tables.iter().zip(new_tables) {
-        // Appending fills the pages. It needs an empty table, and a new store has its id in one of them.
-        new_table.clear(&mut write_txn)?;
-        for row in old_table.iter(&read_txn)? {
-            let (key, value) = row?;
-            new_table.put_with_flags(&mut write_txn, PutFlags::APPEND, key, value)?;
-            rows += 1;
-            if rows.is_multiple_of(ROWS_MAX) {
-                write_txn.commit()?;
-                write_txn = new.write_txn()?;
-            }
-        }
-    }
-    write_txn.commit()
 }

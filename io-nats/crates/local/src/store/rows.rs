@@ -13,10 +13,12 @@
 //! Callers never see a reference or a block. Each row of the archive has exactly one reference.
 
 use super::packed::{Blocks, Scanned, merge};
+use super::rewrite::Requests;
+use super::tracked::TrackedTxn;
 use super::{Tables, block, store_error};
-use cloudlysis_machine::store::{COMPRESSED, Visit};
+use cloudlysis_machine::store::{COMPRESSED, ERASED_AT, Visit};
 use cloudlysis_machine::{StoreError, Table, Write};
-use heed::{Error, PutFlags, RoTxn, RwTxn};
+use heed::{Error, RoTxn};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::{Bound, Range};
@@ -35,7 +37,8 @@ const GUARD: &[u8] = b"(a later release has written this store: run its `cloudly
 type OwnedRow = (Vec<u8>, Vec<u8>);
 
 fn blocks_of(tables: &Tables, table: Table) -> Option<Blocks> {
-    PACKED.iter().position(|packed| *packed == table).map(|nth| Blocks(tables[ARCHIVE + 1 + nth]))
+    let index = ARCHIVE + 1 + PACKED.iter().position(|packed| *packed == table)?;
+    Some(Blocks(tables[index], index))
 }
 
 /// Whether a row of a packed table is one of finished work. The others are JSON objects.
@@ -165,16 +168,17 @@ fn visit_all<'t>(
 
 /// A write transaction of LMDB, with the keys of the rows that it can pack.
 pub(super) struct RowsTxn<'s> {
-    pub(super) txn: RwTxn<'s>,
+    pub(super) txn: TrackedTxn<'s>,
     tables: &'s Tables,
+    rewrites: &'s Requests,
     finished: Vec<(Table, Vec<u8>)>,
     /// Whether it has written a row of a packed table.
     needs_guard: bool,
 }
 
 impl<'s> RowsTxn<'s> {
-    pub(super) const fn new(txn: RwTxn<'s>, tables: &'s Tables) -> Self {
-        Self { txn, tables, finished: Vec::new(), needs_guard: false }
+    pub(super) const fn new(txn: TrackedTxn<'s>, tables: &'s Tables, rewrites: &'s Requests) -> Self {
+        Self { txn, tables, rewrites, finished: Vec::new(), needs_guard: false }
     }
 
     pub(super) fn apply(&mut self, write: Write<'_>) -> Result<(), StoreError> {
@@ -186,6 +190,10 @@ impl<'s> RowsTxn<'s> {
     }
 
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        if table == Table::Meta && key == ERASED_AT {
+            self.rewrites.add();
+        }
+
         let is_packed = PACKED.contains(&table);
         self.needs_guard |= is_packed;
         if is_packed && is_finished(value) {
@@ -198,7 +206,7 @@ impl<'s> RowsTxn<'s> {
                 return self.archive(key, value);
             }
         }
-        self.tables[table as usize].put(&mut self.txn, key, value)
+        self.txn.put(table as usize, key, value)
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), Error> {
@@ -206,7 +214,7 @@ impl<'s> RowsTxn<'s> {
             self.remove_archived(key)?;
         }
 
-        self.tables[table as usize].delete(&mut self.txn, key)?;
+        self.txn.delete(table as usize, key)?;
         blocks_of(self.tables, table).map_or(Ok(()), |blocks| blocks.delete(&mut self.txn, key))
     }
 
@@ -216,15 +224,15 @@ impl<'s> RowsTxn<'s> {
         let last = tables[ARCHIVE].last(txn)?.and_then(|(number, _)| number.try_into().ok());
         let number = last.map_or(0, |last| u64::from_be_bytes(last) + 1).to_be_bytes();
 
-        tables[ARCHIVE].put_with_flags(txn, PutFlags::APPEND, &number, value)?;
-        tables[Table::Saga as usize].put(txn, key, &[&[REFERENCE][..], &number].concat())
+        txn.append(ARCHIVE, &number, value)?;
+        txn.put(Table::Saga as usize, key, &[&[REFERENCE][..], &number].concat())
     }
 
     /// Removes the row in the archive to which the row of an instance refers, if there is one.
     fn remove_archived(&mut self, key: &[u8]) -> Result<(), Error> {
         let stored = stored(self.tables, &self.txn, Table::Saga, key)?;
         if let Some(number) = stored.and_then(|value| reference(Table::Saga, value)) {
-            self.tables[ARCHIVE].delete(&mut self.txn, &number)?;
+            self.txn.delete(ARCHIVE, &number)?;
         }
         Ok(())
     }
@@ -234,7 +242,7 @@ impl<'s> RowsTxn<'s> {
         if !self.needs_guard {
             return Ok(());
         }
-        self.tables[Table::SagaDefinition as usize].get_or_put(&mut self.txn, GUARD, b"")?;
+        self.txn.put_if_absent(Table::SagaDefinition as usize, GUARD, b"")?;
 
         for table in PACKED {
             let Some(blocks) = blocks_of(self.tables, table) else { continue };
@@ -259,9 +267,9 @@ impl<'s> RowsTxn<'s> {
         let copies = own.iter(&self.txn)?.map(|row| row.map(|(key, value)| (key.to_vec(), value.to_vec())));
         let mut rows: Vec<OwnedRow> = copies.collect::<Result<_, _>>()?;
 
-        own.clear(&mut self.txn)?;
+        self.txn.clear(table as usize)?;
         for (key, value) in rows.extract_if(.., |(key, value)| !can_be_packed(key, value)) {
-            own.put_with_flags(&mut self.txn, PutFlags::APPEND, &key, &value)?;
+            self.txn.append(table as usize, &key, &value)?;
         }
         Ok(rows)
     }
@@ -275,7 +283,7 @@ impl<'s> RowsTxn<'s> {
         for key in keys {
             let value = own.get(&self.txn, &key)?.filter(|value| can_be_packed(&key, value));
             if let Some(value) = value.map(<[u8]>::to_vec) {
-                own.delete(&mut self.txn, &key)?;
+                self.txn.delete(table as usize, &key)?;
                 rows.push((key, value));
             }
         }
@@ -286,13 +294,13 @@ impl<'s> RowsTxn<'s> {
     pub(super) fn unpack_one(&mut self) -> Result<bool, Error> {
         for table in PACKED {
             if let Some(blocks) = blocks_of(self.tables, table)
-                && blocks.unpack_first(&mut self.txn, self.tables[table as usize])?
+                && blocks.unpack_first(&mut self.txn, table as usize)?
             {
                 return Ok(true);
             }
         }
 
-        self.tables[Table::SagaDefinition as usize].delete(&mut self.txn, GUARD)?;
+        self.txn.delete(Table::SagaDefinition as usize, GUARD)?;
         Ok(false)
     }
 }

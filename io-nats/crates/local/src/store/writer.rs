@@ -22,7 +22,8 @@
 //! Not here: when other checkpoints happen. The caller that runs the turns decides.
 
 use super::journal::{self, BYTES_MAX, Position};
-use super::{HeedStore, RowsTxn, Shared, commit, get, rewrite, scan, store_error};
+use super::rewrite::{self, Rewriter};
+use super::{HeedStore, RowsTxn, Shared, commit, get, scan, store_error};
 use cloudlysis_machine::store::{Visit, encoding};
 use cloudlysis_machine::{ReadTxn, Store, StoreError, Table, Txn, Write, WriteBatch};
 use std::io;
@@ -61,6 +62,7 @@ pub(super) struct Open<'s> {
 pub struct Writer<'s> {
     shared: &'s Shared,
     pub(super) journal: &'s mut journal::Journal,
+    rewriter: &'s Rewriter,
     commits: Commits,
     pub(super) open: Option<Open<'s>>,
     pub(super) record: Vec<u8>,
@@ -76,13 +78,14 @@ pub struct Writer<'s> {
 
 impl HeedStore {
     pub fn writer(&mut self, commits: Commits) -> Writer<'_> {
-        let Self { shared, journal, .. } = self;
+        let Self { shared, journal, rewriter, .. } = self;
         let shared = shared.as_ref().expect("after a failed reopening the store is not used");
         let record = Vec::new();
         let appended_at = Instant::now();
         Writer {
             shared,
             journal,
+            rewriter,
             commits,
             open: None,
             record,
@@ -132,14 +135,21 @@ impl<'s> Writer<'s> {
         Ok(())
     }
 
-    /// Removes all copies of deleted rows: the journal is overwritten now, and the LMDB file is rewritten at the next start.
+    /// Removes all copies of deleted rows: the journal is overwritten now, and a rewrite of the LMDB file is requested.
     ///
     /// # Errors
     /// If the store fails. Nothing is lost.
     pub fn remove_copies(&mut self) -> Result<(), StoreError> {
         self.checkpoint()?;
-        let wiped = self.journal.wipe().and_then(|()| rewrite::request(self.shared.env.path()));
+        let Shared { env, totals, .. } = self.shared;
+        let wiped = self.journal.wipe().and_then(|()| rewrite::request(env.path(), &totals.rewrites));
         wiped.map_err(|error| store_error(&error.into()))
+    }
+
+    /// When the caller should checkpoint, drop this writer, and call [`HeedStore::continue_rewrite`].
+    #[must_use]
+    pub fn rewrite_deadline(&self) -> Option<Instant> {
+        self.rewriter.deadline(&self.shared.totals.rewrites)
     }
 
     /// Opens a transaction if there is none. It contains everything that is in LMDB and in the journal.

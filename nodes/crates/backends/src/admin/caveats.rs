@@ -10,6 +10,8 @@ pub(super) struct Installation<'i> {
     pub(super) app: &'i App,
     pub(super) events: &'i StreamInfo,
     pub(super) has_built_in_server: bool,
+    /// Whether every process has all roles, and reports for them.
+    pub(super) are_all_files_checked: bool,
     pub(super) has_tables: bool,
 }
 
@@ -19,7 +21,7 @@ pub(super) const RETIRED_STORES: &str =
 
 impl Installation<'_> {
     pub(super) fn caveats(self) -> Vec<String> {
-        let Self { app, events, has_built_in_server, has_tables } = self;
+        let Self { app, events, has_built_in_server, are_all_files_checked, has_tables } = self;
         let has_sagas = !app.sagas.is_empty();
         let has_personal = app.aggregates.values().any(|aggregate| !aggregate.personal.is_empty());
         let has_computed_upstream = app.effects.values().any(|effect| effect.has_computed_upstream());
@@ -47,8 +49,8 @@ impl Installation<'_> {
                 "sagas, parked effects, tables and mirrors of a release before 0.4.0, if this installation has run one",
             ),
             (
-                true,
-                "free space in data directories: restart the processes; above 1 GiB, run `cloudlysis store compact`",
+                !are_all_files_checked,
+                "free space in the files of aggregate nodes and runners, until each logs that its store was rewritten",
             ),
             (
                 has_built_in_server,

@@ -7,8 +7,8 @@ use super::aggregates::{Aggregates, error_of, placeholder_command};
 use super::caveats::{Installation, RETIRED_STORES};
 use super::messages::Rfc3339;
 use super::messages::erasures::{
-    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, ErasuresPage, ErasuresQuery, InstanceWithData,
-    Place, UnerasedInstance, UnerasedPage, VIEWS, VersionRemains, ViewRemains,
+    AFTER_EVENTS, Erasure, ErasureProgress, ErasureRemains, ErasuresPage, ErasuresQuery, FILES,
+    InstanceWithData, Place, UnerasedInstance, UnerasedPage, VIEWS, VersionRemains, ViewRemains,
 };
 use super::rows::{self, PAGE, PageRequest};
 use super::sagas::Sagas;
@@ -24,7 +24,7 @@ use cloudlysis_core::wire::subject::Route;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, ErasedAggregate, is_replica_away};
 use cloudlysis_io_nats::erasure::records::{Copy, CopyKind, Deletion, Entry, PossibleSinks};
-use cloudlysis_io_nats::erasure::views::{ViewStore, ViewStores};
+use cloudlysis_io_nats::erasure::views::{FilesReport, ViewStore, ViewStores};
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::operator::caller;
 
@@ -54,6 +54,8 @@ impl Copies {
             app: &node.app.borrow(),
             events: &events,
             has_built_in_server: node.broker.connection().is_built_in(),
+            are_all_files_checked: !views.counted.is_empty()
+                && views.counted.iter().all(|store| store.files().is_none_or(|files| files.sagas.is_some())),
             has_tables: all.iter().any(|(_, copy)| copy.kind == CopyKind::Table),
         };
         Ok(Self { caveats: installation.caveats(), all, possible_sinks, may_be_incomplete, views })
@@ -61,7 +63,7 @@ impl Copies {
 
     /// The revisions that they have reached.
     fn revisions(&self) -> Vec<u64> {
-        let of_views = self.views.counted.iter().map(ViewStore::revision);
+        let of_views = self.views.counted.iter().map(ViewStore::files_revision);
         self.all.iter().map(|(_, copy)| copy.revision).chain(of_views).collect()
     }
 
@@ -70,7 +72,7 @@ impl Copies {
         let mut places =
             vec![Place::awaited("events and claims", deletion.map(|deletion| deletion.at), remedy)];
 
-        places.extend(deletion.into_iter().flat_map(|deletion| self.unfinished_views(deletion)));
+        places.extend(deletion.into_iter().flat_map(|deletion| self.places_of_processes(deletion)));
         places.extend(self.all.iter().map(|(key, copy)| self.place_of(key, copy, deletion)));
         if self.may_be_incomplete {
             places.push(Place::awaited("tables of sinks", None, "the sinks report them in a moment"));
@@ -78,22 +80,32 @@ impl Copies {
         places
     }
 
-    fn unfinished_views(&self, deletion: Deletion) -> impl Iterator<Item = Place> {
-        let behind = self.views.counted.iter().filter(move |store| store.revision() < deletion.revision);
-        behind.map(|ViewStore { name, is_away, .. }| {
-            if *is_away {
-                let remedy = format!(
-                    "{name} is away: start it; or delete its data directory, and use `cloudlysis member retire`"
-                );
-                Place::listed(VIEWS, None, remedy)
+    /// The views and files that are not clean, or else the time since which all files are.
+    fn places_of_processes(&self, deletion: Deletion) -> Vec<Place> {
+        let stores = &self.views.counted;
+        let unfinished = stores.iter().filter_map(|store| {
+            if store.revision() < deletion.revision {
+                Some(unfinished_place(
+                    store,
+                    VIEWS,
+                    "has not finished: `cloudlysis view ls` shows its builds",
+                ))
             } else {
-                Place::awaited(VIEWS, None, format!("{name} has not finished: `cloudlysis view ls` shows its builds"))
+                (store.files_revision() < deletion.revision).then(|| unwritten_files(store))
             }
-        })
+        });
+
+        let mut places = Vec::from_iter(unfinished);
+        let reported_at = stores.iter().filter_map(|store| Some(store.report.as_ref()?.at)).max();
+        if places.is_empty() && reported_at.is_some() {
+            places.push(Place::awaited(FILES, reported_at, ""));
+        }
+        places
     }
 
     fn still_holds(&self, deletion: Option<Deletion>) -> Vec<String> {
-        let lacks_erasure = |revision: &u64| deletion.is_none_or(|deletion| *revision < deletion.revision);
+        let lacks_erasure =
+            |store: &ViewStore| deletion.is_none_or(|deletion| store.files_revision() < deletion.revision);
         let retired = self.views.retired.iter().any(lacks_erasure).then(|| RETIRED_STORES.to_owned());
         retired.into_iter().chain(self.caveats.iter().cloned()).collect()
     }
@@ -133,6 +145,24 @@ impl Copies {
             still_holds: self.still_holds(deletion),
         })
     }
+}
+
+/// A place of a process that is away, or else one with this remedy.
+fn unfinished_place(store: &ViewStore, place: &str, remedy: &str) -> Place {
+    let name = &store.name;
+    if store.is_away {
+        let remedy = "start it; or delete its data directory, and use `cloudlysis member retire`";
+        Place::listed(place, None, format!("{name} is away: {remedy}"))
+    } else {
+        Place::awaited(place, None, format!("{name} {remedy}"))
+    }
+}
+
+fn unwritten_files(store: &ViewStore) -> Place {
+    let place =
+        unfinished_place(store, FILES, "has not rewritten its stores yet: if that lasts, see its log");
+    let is_slow = store.files().is_some_and(|files| files.is_slow);
+    Place { is_awaited: place.is_awaited && !is_slow, ..place }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
@@ -263,7 +293,7 @@ impl ViewsHandle {
 
 impl Sagas {
     /// What the runner still has of an erased aggregate.
-    pub(super) fn remains_of(
+    pub(super) async fn remains_of(
         &self,
         AggregateKey { tenant, kind, id }: AggregateKey,
     ) -> Result<ErasureRemains, AdminError> {
@@ -280,7 +310,28 @@ impl Sagas {
             instances: instances.collect(),
             changed_at: changed_at.map(Rfc3339),
             is_in_journal: journal.map(|journal| is_in_store || journal.has_rows_erased_at(removed_at)),
+            files: self.files_with_rows_erased_at(changed_at).await.map_err(unavailable)?,
         })
+    }
+
+    /// The processes whose store of this partition was not rewritten since.
+    async fn files_with_rows_erased_at(&self, at: Option<Wall>) -> Result<Vec<Place>, ErasureError> {
+        let erasures = AggregateErasures::new(self.broker.clone());
+        let Some(at) = at else { return Ok(Vec::new()) };
+        let may_have_them = |files: &FilesReport| files.may_have_sagas(self.partition, at);
+
+        // The list of members takes many more requests.
+        let has_bucket = erasures.revision().await?.is_some();
+        if !has_bucket || !erasures.view_reports().await?.iter().any(|report| may_have_them(&report.files)) {
+            return Ok(Vec::new());
+        }
+
+        let stores = erasures.view_stores().await?.counted;
+        Ok(stores
+            .iter()
+            .filter(|store| store.files().is_some_and(may_have_them))
+            .map(unwritten_files)
+            .collect())
     }
 
     /// A page of the instances that have data of erased aggregates.

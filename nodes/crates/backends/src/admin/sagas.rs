@@ -33,6 +33,7 @@ pub struct Sagas {
     /// The application that the runner executes.
     pub application: watch::Receiver<Application>,
     pub snapshots: Snapshots,
+    pub partition: u32,
     /// Publishes signals, and reads events.
     pub broker: JetStreamClient,
     pub operator: OperatorClient,

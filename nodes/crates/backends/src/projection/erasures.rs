@@ -1,9 +1,11 @@
 //! Tells the aggregate nodes which erasures of aggregates the views of this store have finished.
 //!
 //! An erasure gets its record after every view has read it. So the node notes the last record and the position of its views, and
-//! waits until no version includes an erasure up to that position. Later erasures do not prolong that wait.
+//! waits until no version includes an erasure up to that position. Then it waits for the next rewrite of the
+//! [files](crate::erasure::files). Later erasures prolong neither wait.
 
 use super::{Shared, stored_versions};
+use crate::erasure::files::OtherStores;
 use cloudlysis_core::projection::keys::ViewMeta;
 use cloudlysis_core::projection::{ViewState, stored_names};
 use cloudlysis_core::{Halt, ReadTxn};
@@ -11,14 +13,17 @@ use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::erasure::aggregates::AggregateErasures;
 use cloudlysis_io_nats::erasure::views::ViewReport;
+use cloudlysis_io_nats::store::Rewrites;
 use cloudlysis_io_nats::task;
 use cloudlysis_process::erasure::Failures;
 use std::sync::Weak;
 use std::time::Duration;
 
 const READ_EVERY: Duration = Duration::from_secs(1);
-/// The same while the views have not finished.
+/// The same while the views or the files have not finished.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// `aggregate erase` waits for a process whose stores are rewritten at least this often.
+const AWAITED_INTERVAL_MAX: Duration = Duration::from_secs(8);
 
 /// The record of an erasure, and a sequence that the stream had reached after it.
 #[derive(Clone, Copy, Debug)]
@@ -27,15 +32,26 @@ struct Goal {
     seq: u64,
 }
 
+/// The record of an erasure, and the rewrites that each store had requested when it had removed those rows.
+#[derive(Debug)]
+struct FilesGoal {
+    revision: u64,
+    requests: Vec<(Rewrites, u64)>,
+}
+
 #[derive(Debug)]
 pub struct Reporter {
     shared: Weak<Shared>,
     erasures: AggregateErasures,
-    /// The next report, without its revision and its time.
-    own: ViewReport,
+    store: String,
+    process: Option<String>,
+    others: Option<OtherStores>,
     goal: Option<Goal>,
-    /// The revision of the bucket at which nothing was left to report.
-    idle_at: Option<u64>,
+    files_goal: Option<FilesGoal>,
+    /// The revision of the bucket at which it was read, and what it had then.
+    read_at: Option<u64>,
+    reported: Option<ViewReport>,
+    is_mirror: bool,
 }
 
 impl Reporter {
@@ -46,9 +62,20 @@ impl Reporter {
         broker: JetStreamClient,
         store: String,
         process: Option<String>,
+        others: Option<OtherStores>,
     ) -> Self {
-        let own = ViewReport { store, process, ..ViewReport::default() };
-        Self { shared, erasures: AggregateErasures::new(broker), own, goal: None, idle_at: None }
+        Self {
+            shared,
+            erasures: AggregateErasures::new(broker),
+            store,
+            process,
+            others,
+            goal: None,
+            files_goal: None,
+            read_at: None,
+            reported: None,
+            is_mirror: false,
+        }
     }
 
     /// Runs until the node has stopped.
@@ -58,52 +85,92 @@ impl Reporter {
             if let Some(error) = failures.error_to_log(self.update().await) {
                 tracing::error!(%error, "cannot report the erasures that the views have finished; will retry");
             }
-            task::tick(if self.goal.is_some() { LOOK_EVERY } else { READ_EVERY }).await;
+
+            let is_waiting = self.goal.is_some() || self.files_goal.is_some();
+            task::tick(if is_waiting { LOOK_EVERY } else { READ_EVERY }).await;
         }
     }
 
     async fn update(&mut self) -> Result<(), ErasureError> {
-        if self.goal.is_none() {
-            self.goal = self.next_goal().await?;
+        let Some(of_bucket) = self.erasures.poll_revision().await? else { return Ok(()) };
+        if self.read_at != Some(of_bucket) {
+            self.read_bucket().await?;
+            self.read_at = Some(of_bucket);
+        }
+        // A mirror has a copy of the bucket, and `stream mirror` reports for it.
+        if self.is_mirror {
+            return Ok(());
         }
 
+        let last = self.reported.clone().unwrap_or_default();
+        let mut report = ViewReport { store: self.store.clone(), process: self.process.clone(), ..last };
         if let Some(Goal { revision, seq }) = self.goal
             && self.has_finished(seq).await
         {
-            self.report(revision).await?;
-            self.goal = None;
+            report.revision = revision;
+        }
+
+        let Some(shared) = self.shared.upgrade() else { return Ok(()) };
+        let own = shared.snapshots.rewrites();
+        let now = shared.now();
+        drop(shared);
+        self.update_files(&mut report, own);
+
+        if self.reported.as_ref() != Some(&report) {
+            report.at = now;
+            self.erasures.report_views(&report).await?;
+            self.goal.take_if(|goal| goal.revision == report.revision);
+            self.reported = Some(report);
         }
         Ok(())
     }
 
-    async fn next_goal(&mut self) -> Result<Option<Goal>, ErasureError> {
-        let of_bucket = self.erasures.poll_revision().await?;
-        if of_bucket.is_none() || of_bucket == self.idle_at {
-            return Ok(None);
-        }
-
+    /// Reads the last report, and sets the next goal.
+    async fn read_bucket(&mut self) -> Result<(), ErasureError> {
         let revision = self.erasures.last_record().await?;
-        let reported = self.erasures.view_report(&self.own.store).await?;
-        let is_up_to_date =
-            |report: &ViewReport| report.revision == revision && report.process == self.own.process;
-        // A mirror has a copy of the bucket, and `stream mirror` reports for it.
-        let events = self.erasures.events().await?;
-        if reported.as_ref().is_some_and(is_up_to_date) || events.config.mirror.is_some() {
-            self.idle_at = of_bucket;
-            return Ok(None);
-        }
+        self.reported = self.erasures.view_report(&self.store).await?;
+        let reported = self.reported.as_ref().map(|report| report.revision);
+        self.goal.take_if(|goal| Some(goal.revision) == reported);
 
-        let seq = events.state.last_seq;
-        // The first report names the process, so it must not wait for a long build.
-        if reported.is_none() && !self.has_finished(seq).await {
-            self.report(0).await?;
+        if self.goal.is_none() && reported != Some(revision) {
+            let events = self.erasures.events().await?;
+            self.is_mirror = events.config.mirror.is_some();
+            self.goal = (!self.is_mirror).then_some(Goal { revision, seq: events.state.last_seq });
         }
-        Ok(Some(Goal { revision, seq }))
+        Ok(())
     }
 
-    async fn report(&self, revision: u64) -> Result<(), ErasureError> {
-        let Some(at) = self.shared.upgrade().map(|shared| shared.now()) else { return Ok(()) };
-        self.erasures.report_views(&ViewReport { revision, at, ..self.own.clone() }).await
+    fn update_files(&mut self, ViewReport { revision, files, .. }: &mut ViewReport, own: Rewrites) {
+        let all = self.others.iter().flat_map(OtherStores::all).chain([own.clone()]);
+        files.is_slow = all.into_iter().any(|store| store.interval() > AWAITED_INTERVAL_MAX);
+
+        if self.files_goal.is_none() && files.revision != *revision {
+            self.files_goal = self.files_goal_for(*revision, own);
+        }
+        let is_done =
+            |goal: &mut FilesGoal| goal.requests.iter().all(|(store, count)| store.has_done(*count));
+        if let Some(goal) = self.files_goal.take_if(is_done) {
+            files.revision = goal.revision;
+        }
+
+        // A runner that has not opened its store yet keeps its earlier time.
+        if let Some(others) = &self.others {
+            let sagas = files.sagas.get_or_insert_default();
+            for (partition, until) in others.sagas_erased_until() {
+                sagas.entry(partition).and_modify(|earlier| *earlier = until.max(*earlier)).or_insert(until);
+            }
+        }
+    }
+
+    /// `None` while the aggregates of this process have not removed their rows.
+    fn files_goal_for(&self, revision: u64, own: Rewrites) -> Option<FilesGoal> {
+        let mut stores = vec![own];
+        if let Some(others) = &self.others {
+            stores.push(others.aggregates_at(revision)?);
+        }
+
+        let requests = stores.into_iter().map(|store| (store.clone(), store.requested()));
+        Some(FilesGoal { revision, requests: requests.collect() })
     }
 
     async fn has_finished(&self, seq: u64) -> bool {

@@ -178,6 +178,10 @@ impl Following {
                 }
             }
             self.report(&follower);
+
+            if self.store.is_rewrite_due() {
+                self.store.continue_rewrite()?;
+            }
         }
         Ok(Ended::Stopped)
     }

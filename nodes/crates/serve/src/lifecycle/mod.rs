@@ -112,6 +112,7 @@ pub async fn open(settings: Settings, launch: Launch) -> Result<Opened, ServeErr
         address: listener.address,
         has_built_in_server: server.is_some(),
         member_store: None,
+        other_stores: has_all_roles.then(Default::default),
         settings,
         versions,
         deployments,

@@ -33,8 +33,13 @@ pub(super) fn shared(common: &Common, store: &HeedStore) -> Arc<Shared> {
     ));
 
     let store = store.store_id().to_owned();
-    let reporter =
-        Reporter::new(Arc::downgrade(&shared), common.broker.clone(), store, common.member_store.clone());
+    let reporter = Reporter::new(
+        Arc::downgrade(&shared),
+        common.broker.clone(),
+        store,
+        common.member_store.clone(),
+        common.other_stores.clone(),
+    );
     task::spawn(reporter.run());
     shared
 }

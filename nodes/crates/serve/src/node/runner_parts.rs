@@ -119,6 +119,7 @@ pub(super) fn admin(
         sagas: runs_sagas(mode).then(|| Sagas {
             application: application.clone(),
             snapshots: snapshots.clone(),
+            partition: common.placed.partition(),
             broker: common.broker.clone(),
             operator: operator.clone(),
             delays: adapter.delays(),

@@ -80,6 +80,9 @@ impl<'r> Partition<'r> {
             _ = stop.requested() => return Ok(Ended::default()),
         };
         let directory = store.directory().to_owned();
+        if let Some(stores) = &self.runner.process.other_stores {
+            stores.set_runner(self.settings.partition(), store.rewrites());
+        }
 
         loop {
             let claimed = tokio::select! {

@@ -2,6 +2,7 @@
 
 mod journal;
 mod packed;
+mod rewrite;
 mod space;
 
 use super::*;

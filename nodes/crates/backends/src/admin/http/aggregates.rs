@@ -66,7 +66,7 @@ pub(super) async fn erase(
 }
 
 pub(super) async fn remains(sagas: Sagas, request: Request) -> Result<Sorted<ErasureRemains>, AdminError> {
-    Ok(Sorted(sagas.remains_of(key(&request)?)?))
+    Ok(Sorted(sagas.remains_of(key(&request)?).await?))
 }
 
 pub(super) async fn remains_in_views(

@@ -11,6 +11,8 @@ pub const AFTER_EVENTS: &str = "it is checked when the events are deleted";
 
 /// The name of the places that are views.
 pub const VIEWS: &str = "views";
+/// The place of the free space in the files of processes.
+pub const FILES: &str = "files";
 
 /// A place that can have data of an erased aggregate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -110,6 +112,9 @@ pub struct ErasureRemains {
     /// Whether its journal may have the data; `None` unless that is in a stream.
     #[serde(default)]
     pub is_in_journal: Option<bool>,
+    /// The processes whose files may have copies of what it has removed.
+    #[serde(default)]
+    pub files: Vec<Place>,
 }
 
 /// What a projection node still has of an erased aggregate.
