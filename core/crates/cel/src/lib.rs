@@ -38,6 +38,7 @@ pub use values::decimal::Decimal;
 pub use values::duration::parse as parse_duration;
 pub use values::fault::{Fault, Outcome};
 pub use values::json::OBJECT_GAS;
+pub use values::message::{Message, Quoting};
 pub use values::meter::Meter;
 pub use values::pattern::Pattern;
 pub use values::shape::{Shape, Shapes};

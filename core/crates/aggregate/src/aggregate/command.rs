@@ -22,7 +22,8 @@ use cloudlysis_manifest::manifest::{AggregateDef, CLAIMS};
 use cloudlysis_manifest::program::Gas;
 use cloudlysis_manifest::program::contract::{self, Decision, PROGRAM_FAILED, Refusal};
 use cloudlysis_manifest::program::dag::DagProgram;
-use cloudlysis_manifest::program::payload::FieldError;
+use cloudlysis_manifest::program::payload::{FieldError, PayloadSchema};
+use serde_json::Value;
 use std::sync::Arc;
 
 /// The code of the response to a command of an erased tenant.
@@ -341,9 +342,12 @@ impl Aggregate {
             return Err(refusal("unknown_command", "the command is not declared"));
         };
         let schemas = &definition.schemas;
-        let errors = schemas.commands.get(&command.name).map(|schema| schema.errors(&command.payload));
+        let errors = schemas
+            .commands
+            .get(&command.name)
+            .map(|schema| payload_errors(definition, schema, &command.payload));
         if let Some(errors) = errors.filter(|errors| !errors.is_empty()) {
-            return Err(invalid_payload(definition, errors));
+            return Err(Refusal::invalid_payload(errors));
         }
 
         let mut input = command.program_input(now.wall);
@@ -359,9 +363,13 @@ impl Aggregate {
 
         if let Decision::Accepted { events, .. } = &decision {
             for event in events.iter().filter(|event| !event.is_erasure()) {
-                let errors = schemas.events.get(&event.kind).map(|schema| schema.errors(&event.payload));
+                // A program can put a personal value into any field.
+                let errors = schemas
+                    .events
+                    .get(&event.kind)
+                    .map(|schema| schema.errors_hiding(&event.payload, &|_| definition.hides_values));
                 if let Some(errors) = errors.filter(|errors| !errors.is_empty()) {
-                    let detail = invalid_payload(definition, errors).message;
+                    let detail = Refusal::invalid_payload(errors).message;
                     return Err(failed(format!(
                         "event `{}` does not match its schema: {detail}",
                         event.kind
@@ -439,17 +447,12 @@ fn refusal(code: &str, message: &str) -> Refusal {
     Refusal::new(code, message)
 }
 
-/// The refusal of a payload that does not match its schema. It quotes no personal field.
-fn invalid_payload(definition: &AggregateDef, mut errors: Vec<FieldError>) -> Refusal {
+/// The wrong fields of the payload of a command. The errors quote no personal field.
+fn payload_errors(definition: &AggregateDef, schema: &PayloadSchema, payload: &Value) -> Vec<FieldError> {
     // The error of the whole payload has no field name, and can quote all fields.
-    let is_personal = |error: &&mut FieldError| {
-        let top_level = error.field.split(['.', '[']).nth(1);
-        definition.personal.iter().any(|name| top_level.is_none_or(|field| field == name))
-    };
-    if definition.hides_values {
-        errors.iter_mut().filter(is_personal).for_each(FieldError::hide_value);
-    }
-    Refusal::invalid_payload(errors)
+    let is_personal =
+        |field: Option<&str>| definition.personal.iter().any(|name| field.is_none_or(|field| field == name));
+    schema.errors_hiding(payload, &|field| definition.hides_values && is_personal(field))
 }
 
 /// The error for a command if `program` failed on its payload.

@@ -10,7 +10,8 @@ use crate::syntax::definitions::{Body, Definition};
 use crate::syntax::{Binding, Element, ExprKind, Literal, Node, Operator, Relation, Term};
 use crate::values::arithmetic::{calculate, negate};
 use crate::values::compare;
-use crate::values::fault::{Fault, Outcome, shortened};
+use crate::values::fault::{Fault, Outcome};
+use crate::values::message::{Message, Quoting, shortened};
 use crate::values::meter::Meter;
 use crate::values::pattern::Pattern;
 use crate::values::shape::{Shape, Shapes, UNKNOWN};
@@ -113,7 +114,7 @@ impl<'a> Evaluator<'a> {
         let named = self.named.iter().rev().find(|(known, _)| *known == name);
         named
             .map(|(_, value)| value.clone())
-            .ok_or_else(|| Fault::of_value(format!("`{name}` has no value here")))
+            .ok_or_else(|| Fault::of_value(Message::plain(format!("`{name}` has no value here"))))
     }
 
     fn local(&self, position: usize) -> Outcome<Value<'a>> {
@@ -126,13 +127,13 @@ impl<'a> Evaluator<'a> {
             return Value::optional(found, &mut self.meter);
         }
         if matches!(operand, Value::Null) {
-            return Err(Fault::of_value(format!(
+            return Err(Fault::of_value(Message::plain(format!(
                 "the field `{name}` is read from null; `x.?{name}` allows that"
-            )));
+            ))));
         }
 
         let missing = || format!("there is no field `{name}`; test for it with `has(x.{name})`");
-        self.field(Some(operand), name)?.ok_or_else(|| Fault::of_value(missing()))
+        self.field(Some(operand), name)?.ok_or_else(|| Fault::of_value(Message::plain(missing())))
     }
 
     /// The value of a field; `None` if it is missing, or if there is no object.
@@ -143,7 +144,10 @@ impl<'a> Evaluator<'a> {
                 self.meter.charge(1 + map.search_gas(name.len()))?;
                 Ok(map.field(name))
             }
-            Some(other) => Err(Fault::of_type(format!("{} has no field `{name}`", other.kind().described()))),
+            Some(other) => Err(Fault::of_type(Message::plain(format!(
+                "{} has no field `{name}`",
+                other.kind().described()
+            )))),
         }
     }
 
@@ -242,7 +246,7 @@ impl<'a> Evaluator<'a> {
             Ok(_) => {}
             Err(Fault::OutOfGas) => return Err(Fault::OutOfGas),
             Err(Fault::Type(message) | Fault::Value(message)) => {
-                self.meter.charge(HIDDEN_FAULT_GAS + message.len() / 8)?
+                self.meter.charge(HIDDEN_FAULT_GAS + message.text(Quoting::Shown).len() / 8)?
             }
         }
         Ok(outcome)
@@ -403,7 +407,9 @@ impl<'a> Evaluator<'a> {
 
 fn not_a_position(index: &Value<'_>) -> Fault {
     if let Value::Double(double) = index {
-        return Fault::of_value(format!("{double} is not an integer: `int(x)` removes the fraction"));
+        return Fault::of_value_quoting(|quoting| {
+            format!("{} is not an integer: `int(x)` removes the fraction", quoting.value(double))
+        });
     }
     Fault::expected("an integer as the position in a list", index)
 }
@@ -411,8 +417,12 @@ fn not_a_position(index: &Value<'_>) -> Fault {
 fn no_element(container: &Value<'_>, index: &Value<'_>) -> Fault {
     let key = shortened(&index.shown_as_key());
     if let Value::List(list) = container {
-        return Fault::of_value(format!("there is no item at position {key}: the list has {}", list.len()));
+        return Fault::of_value_quoting(|quoting| {
+            format!("there is no item at position {}: the list has {}", quoting.value(&key), list.len())
+        });
     }
     let place = if matches!(container, Value::Null) { " in null" } else { "" };
-    Fault::of_value(format!("there is no key `{key}`{place}; `x[?key]` allows that"))
+    Fault::of_value_quoting(|quoting| {
+        format!("there is no key `{}`{place}; `x[?key]` allows that", quoting.value(&key))
+    })
 }

@@ -35,7 +35,9 @@ impl<'a, 'c> Call<'a, 'c> {
         match (value.as_integer().map(i64::try_from), value) {
             (Some(Ok(integer)), _) => Ok(integer),
             (Some(Err(_)), _) => Err(Fault::of_value("the integer is too large")),
-            (None, Value::Double(double)) => Err(Fault::of_value(format!("{double} is not an integer"))),
+            (None, Value::Double(double)) => {
+                Err(Fault::of_value_quoting(|quoting| format!("{} is not an integer", quoting.value(double))))
+            }
             (None, _) => Err(Fault::expected("an integer", value)),
         }
     }

@@ -51,7 +51,9 @@ pub(super) fn last<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>> {
 pub(super) fn range<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>> {
     let count = call.integer(0)?;
     if !(0..=RANGE_MAX).contains(&count) {
-        return Err(Fault::of_value(format!("{count} is not a number from 0 to {RANGE_MAX}")));
+        return Err(Fault::of_value_quoting(|quoting| {
+            format!("{} is not a number from 0 to {RANGE_MAX}", quoting.value(count))
+        }));
     }
 
     call.meter.charge(count as usize)?;
@@ -65,10 +67,14 @@ pub(super) fn slice<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>> {
 
     let bounds = usize::try_from(start).ok().zip(usize::try_from(end).ok());
     let Some((first, after)) = bounds.filter(|(first, after)| first <= after && *after <= list.len()) else {
-        return Err(Fault::of_value(format!(
-            "{start} to {end} is no part of a list with {} items",
-            list.len()
-        )));
+        return Err(Fault::of_value_quoting(|quoting| {
+            format!(
+                "{} to {} is no part of a list with {} items",
+                quoting.value(start),
+                quoting.value(end),
+                list.len()
+            )
+        }));
     };
     call.meter.charge(2 * (after - first))?;
     call.new_list((first..after).filter_map(|position| list.get(position)).collect())
@@ -168,7 +174,9 @@ fn addend<'a>(item: Value<'a>, meter: &mut Meter) -> Outcome<Value<'a>> {
         return Ok(amount);
     }
     let no_addend = || {
-        Fault::of_value(format!("{} is neither a number nor a duration; `join` joins strings", item.shown()))
+        Fault::of_value_quoting(|quoting| {
+            format!("{} is neither a number nor a duration; `join` joins strings", item.shown(quoting))
+        })
     };
     text.parsed(Kind::Duration, meter)?.ok_or_else(no_addend)
 }

@@ -4,8 +4,9 @@ use super::call::Call;
 use crate::values::arithmetic::exact;
 use crate::values::decimal::Decimal;
 use crate::values::duration;
-use crate::values::fault::{Fault, Outcome, quoted};
+use crate::values::fault::{Fault, Outcome};
 use crate::values::json::PRINT_GAS;
+use crate::values::message::Message;
 use crate::values::meter::Meter;
 use crate::values::timestamp::Timestamp;
 use crate::values::value::{Origin, Value};
@@ -13,11 +14,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
 fn no_conversion(value: &Value<'_>) -> Fault {
-    Fault::of_type(format!("{} cannot be converted", value.kind().described()))
+    Fault::of_type(Message::plain(format!("{} cannot be converted", value.kind().described())))
 }
 
 fn not_a(what: &str, text: &str) -> Fault {
-    Fault::of_value(format!("{} is not {what}", quoted(text)))
+    Fault::of_value_quoting(|quoting| format!("{} is not {what}", quoting.string(text)))
 }
 
 pub(super) fn to_bool<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>> {

@@ -9,6 +9,7 @@ use super::strings::hex;
 use crate::values::arithmetic::exact;
 use crate::values::decimal::{DIGITS_MAX, Rounding};
 use crate::values::fault::{Fault, Outcome};
+use crate::values::message::Message;
 use crate::values::meter::{Meter, STRING_BYTES_MAX};
 use crate::values::types::Kind;
 use crate::values::value::Value;
@@ -67,7 +68,8 @@ fn parse_clause(clause: &str) -> Outcome<(usize, char, &str)> {
     if let Some(after_point) = clause.strip_prefix('.') {
         rest = after_point.trim_start_matches(|c: char| c.is_ascii_digit());
         let digits = after_point[..after_point.len() - rest.len()].parse().ok();
-        let invalid = || Fault::of_value(format!("`%.` needs a precision from 0 to {PRECISION_MAX}"));
+        let invalid =
+            || Fault::of_value(Message::plain(format!("`%.` needs a precision from 0 to {PRECISION_MAX}")));
         precision = digits.filter(|digits| *digits <= PRECISION_MAX).ok_or_else(invalid)?;
     }
 
@@ -97,9 +99,12 @@ fn push_clause(
         'x' => hexadecimal(value, meter)?,
         'X' => hexadecimal(value, meter)?.to_ascii_uppercase(),
         _ => {
-            return Err(Fault::of_value(format!(
-                "`%{verb}` is unknown: use `%s`, `%d`, `%f`, `%e`, `%b`, `%o` or `%x`"
-            )));
+            return Err(Fault::of_value_quoting(|quoting| {
+                format!(
+                    "`%{}` is unknown: use `%s`, `%d`, `%f`, `%e`, `%b`, `%o` or `%x`",
+                    quoting.value(verb)
+                )
+            }));
         }
     };
     push(&text, out, meter)

@@ -17,6 +17,7 @@ mod times;
 pub use strings::url_encode;
 
 use crate::values::fault::{Fault, Outcome};
+use crate::values::message::Message;
 use crate::values::meter::Meter;
 use crate::values::types::Kind;
 use crate::values::value::Value;
@@ -77,7 +78,7 @@ impl Function {
         zones: &Zones,
         meter: &mut Meter,
     ) -> Outcome<Value<'a>> {
-        self.check_count(arguments.len()).map_err(Fault::of_type)?;
+        self.check_count(arguments.len()).map_err(|why| Fault::of_type(Message::plain(why)))?;
         (self.run)(&mut Call { arguments, zones, meter }).map_err(|fault| fault.in_function(self.name))
     }
 }

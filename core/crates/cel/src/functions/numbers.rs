@@ -15,8 +15,11 @@ const ROUNDING_GAS: usize = 4;
 
 fn digits(call: &Call<'_, '_>, argument: usize) -> Outcome<u32> {
     let digits = call.integer(argument)?;
-    let invalid =
-        || Fault::of_value(format!("{digits} digits after the point; from 0 to {DIGITS_MAX} are allowed"));
+    let invalid = || {
+        Fault::of_value_quoting(|quoting| {
+            format!("{} digits after the point; from 0 to {DIGITS_MAX} are allowed", quoting.value(digits))
+        })
+    };
     u32::try_from(digits).ok().filter(|digits| *digits <= DIGITS_MAX).ok_or_else(invalid)
 }
 

@@ -98,7 +98,11 @@ fn offset(call: &mut Call<'_, '_>, argument: usize) -> Outcome<Option<usize>> {
     call.meter.charge(wanted.min(text.len()) / 8)?;
 
     let mut offsets = text.char_indices().map(|(offset, _)| offset).chain([text.len()]);
-    let outside = || Fault::of_value(format!("the position {position} is outside the string"));
+    let outside = || {
+        Fault::of_value_quoting(|quoting| {
+            format!("the position {} is outside the string", quoting.value(position))
+        })
+    };
     offsets.nth(wanted).map(Some).ok_or_else(outside)
 }
 
@@ -194,7 +198,9 @@ fn padding(call: &mut Call<'_, '_>) -> Outcome<String> {
         return Err(Fault::of_value("the string to fill with is empty"));
     }
     if missing > STRING_BYTES_MAX {
-        return Err(Fault::of_value(format!("{length} characters; at most {STRING_BYTES_MAX} are allowed")));
+        return Err(Fault::of_value_quoting(|quoting| {
+            format!("{} characters; at most {STRING_BYTES_MAX} are allowed", quoting.value(length))
+        }));
     }
 
     call.meter.scan(8 + missing)?;

@@ -5,8 +5,9 @@
 
 use super::call::Call;
 use crate::values::duration;
-use crate::values::fault::{Fault, Outcome, quoted};
+use crate::values::fault::{Fault, Outcome};
 use crate::values::json::PRINT_GAS;
+use crate::values::message::Quoting;
 use crate::values::timestamp::{self, Timestamp, out_of_range};
 use crate::values::types::Kind;
 use crate::values::value::{Origin, Text, Value};
@@ -21,9 +22,10 @@ const CALENDAR_GAS: usize = 4;
 const FORMAT_BYTES_MAX: usize = 4_096;
 
 pub(super) fn parse(text: &str) -> Outcome<Timestamp> {
-    let invalid =
-        || format!("{} is not an RFC 3339 time such as 2026-06-01T10:00:00Z, nor a date", quoted(text));
-    Timestamp::parse(text).ok_or_else(|| Fault::of_value(invalid()))
+    let invalid = |quoting: Quoting| {
+        format!("{} is not an RFC 3339 time such as 2026-06-01T10:00:00Z, nor a date", quoting.string(text))
+    };
+    Timestamp::parse(text).ok_or_else(|| Fault::of_value_quoting(invalid))
 }
 
 /// The first argument as a timestamp.
@@ -73,8 +75,13 @@ pub(super) fn to_timestamp<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>> {
         call.meter.charge(Timestamp::PARSE_GAS)?;
 
         // A string with an offset says itself which moment it is, so a time zone would contradict it.
-        let invalid = || format!("{} is not a local time such as 2026-06-01T09:00, nor a date", quoted(text));
-        Timestamp::of_local(Timestamp::parse_local(text).ok_or_else(|| Fault::of_value(invalid()))?, &zone)
+        let invalid = |quoting: Quoting| {
+            format!("{} is not a local time such as 2026-06-01T09:00, nor a date", quoting.string(text))
+        };
+        Timestamp::of_local(
+            Timestamp::parse_local(text).ok_or_else(|| Fault::of_value_quoting(invalid))?,
+            &zone,
+        )
     } else if call.value(0).kind().is_number() {
         Timestamp::EPOCH.plus(SignedDuration::from_secs(call.integer(0)?))
     } else {
@@ -234,7 +241,13 @@ pub(super) fn strftime<'a>(call: &mut Call<'a, '_>) -> Outcome<Value<'a>> {
             parts
         }
     };
-    call.new_string(&parts.to_string(format).map_err(|error| Fault::of_value(error.to_string()))?)
+    let text = parts.to_string(format).map_err(|error| {
+        Fault::of_value_quoting(|quoting| match quoting {
+            Quoting::Shown => error.to_string(),
+            Quoting::Hidden => "the format has an invalid directive".to_owned(),
+        })
+    })?;
+    call.new_string(&text)
 }
 
 /// Whether the text after a `%` asks for a width of three digits or more.

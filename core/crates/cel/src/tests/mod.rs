@@ -1,6 +1,7 @@
 //! Tests of the language. `docs/reference/expressions.md` has further examples, which a test of the manifests runs.
 
 mod checker;
+mod hidden;
 mod limits;
 mod typed;
 mod values;

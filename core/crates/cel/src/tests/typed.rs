@@ -129,7 +129,7 @@ fn check_expression(source: &str) -> Result<bool, TestCaseError> {
     let root = parse(source, &["state"], &Definitions::default()).expect(source).root;
     if let Err(Fault::Type(message)) = &computed {
         // Any string may spell a number or a time, so the checker lets it be compared with one.
-        let is_about_content = message.contains("the string \"");
+        let is_about_content = message.to_string().contains("the string \"");
         prop_assert!(is_about_content || !has_no_union(&root, source, &computed_type), "{source}: {message}");
         return Ok(false);
     }

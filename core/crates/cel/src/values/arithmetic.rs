@@ -13,7 +13,8 @@
 
 use super::decimal::Decimal;
 use super::duration;
-use super::fault::{Fault, Outcome, quoted};
+use super::fault::{Fault, Outcome};
+use super::message::Quoting;
 use super::meter::Meter;
 use super::operators::Operator;
 use super::timestamp::is_start_of_timestamp;
@@ -100,20 +101,20 @@ fn meaning_beside<'a>(
 }
 
 fn join_strings<'a>(joins: bool, left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<Value<'a>> {
-    let ambiguity = || {
+    let ambiguity = |quoting: Quoting| {
         format!(
             "{} + {} may be a sum or a longer string: convert both with `decimal(x)`, `timestamp(x)` or `duration(x)`, \
              or write `string(a) + b`",
-            quoted(left),
-            quoted(right)
+            quoting.string(left),
+            quoting.string(right)
         )
     };
     if !joins && (may_be_sum(left, right) || may_be_sum_of_times(left, right, meter)?) {
-        return Err(Fault::of_type(ambiguity()));
+        return Err(Fault::of_type_quoting(ambiguity));
     }
     // This depends only on what the strings spell, so no type shows it.
     if is_time_and_duration(left, right, meter)? {
-        return Err(Fault::of_value(ambiguity()));
+        return Err(Fault::of_value_quoting(ambiguity));
     }
 
     meter.create(left.len() + right.len())?;
@@ -333,7 +334,7 @@ pub(crate) fn negate<'a>(value: &Value<'a>, meter: &mut Meter) -> Outcome<Value<
     if let Value::Duration(length) = value {
         return Ok(Value::Duration(-length));
     }
-    Err(Fault::of_type(format!("`-` cannot be used with {}", value.shown())))
+    Err(Fault::of_type_quoting(|quoting| format!("`-` cannot be used with {}", value.shown(quoting))))
 }
 
 fn failure(operator: Operator, left: &Value<'_>, right: &Value<'_>, reason: &str) -> Fault {
@@ -343,15 +344,27 @@ fn failure(operator: Operator, left: &Value<'_>, right: &Value<'_>, reason: &str
             exact_double(number).map(|double| serde_json::Value::from(double).to_string()).unwrap_or_default()
         }
     };
-    Fault::of_value(format!("{} {} {}: {reason}", shown(left), operator.sign(), shown(right)))
+    Fault::of_value_quoting(|quoting| {
+        format!(
+            "{} {} {}: {reason}",
+            quoting.value(shown(left)),
+            operator.sign(),
+            quoting.value(shown(right))
+        )
+    })
 }
 
 fn mismatch(operator: Operator, left: &Value<'_>, right: &Value<'_>) -> Fault {
-    let problem = format!("`{}` cannot be used with {} and {}", operator.sign(), left.shown(), right.shown());
-    match advice(operator == Operator::Add, [left.kind(), right.kind()]) {
-        Some(advice) => Fault::of_type(format!("{problem}; {advice}")),
-        None => Fault::of_type(problem),
-    }
+    let advice = advice(operator == Operator::Add, [left.kind(), right.kind()]);
+    let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
+    Fault::of_type_quoting(|quoting| {
+        format!(
+            "`{}` cannot be used with {} and {}{advice}",
+            operator.sign(),
+            left.shown(quoting),
+            right.shown(quoting)
+        )
+    })
 }
 
 /// What helps if an operator cannot be used with these kinds. `may_join`: the operator is `+`.

@@ -16,7 +16,7 @@
 use super::arithmetic::{advice, exact};
 use super::decimal::Decimal;
 use super::duration;
-use super::fault::{Fault, Outcome, quoted};
+use super::fault::{Fault, Outcome};
 use super::json::PRINT_GAS;
 use super::meter::Meter;
 use super::operators::Relation;
@@ -99,11 +99,13 @@ fn is_code(text: &Text<'_>) -> bool {
 }
 
 fn equal_only_as_numbers(left: &Text<'_>, right: &Text<'_>) -> Fault {
-    Fault::of_type(format!(
-        "{} and {} are equal as numbers, but not as strings: write `decimal(x)`, or `string(x)`",
-        quoted(left),
-        quoted(right)
-    ))
+    Fault::of_type_quoting(|quoting| {
+        format!(
+            "{} and {} are equal as numbers, but not as strings: write `decimal(x)`, or `string(x)`",
+            quoting.string(left),
+            quoting.string(right)
+        )
+    })
 }
 
 /// Compares a string with a value that is no string.
@@ -131,11 +133,13 @@ fn string_equals(text: &Text<'_>, other: &Value<'_>, meter: &mut Meter) -> Outco
     }
 
     let conversion = if other.kind() == Kind::Bool { "bool" } else { "decimal" };
-    Err(Fault::of_type(format!(
-        "the string {} is compared with {}: convert one of them with `{conversion}(x)` or `string(x)`",
-        quoted(text),
-        other.kind().described()
-    )))
+    Err(Fault::of_type_quoting(|quoting| {
+        format!(
+            "the string {} is compared with {}: convert one of them with `{conversion}(x)` or `string(x)`",
+            quoting.string(text),
+            other.kind().described()
+        )
+    }))
 }
 
 /// The value of a string that is stored with a type, or that is compared with a decimal, a timestamp or a duration.
@@ -238,11 +242,11 @@ fn no_order(left: &Value<'_>, right: &Value<'_>) -> Fault {
         return Fault::of_value("NaN has no order");
     }
 
-    let problem = format!("{} and {} have no order", left.shown(), right.shown());
-    match advice(false, [left.kind(), right.kind()]) {
-        Some(advice) => Fault::of_type(format!("{problem}; {advice}")),
-        None => Fault::of_type(problem),
-    }
+    let advice = advice(false, [left.kind(), right.kind()]);
+    let advice = advice.map(|advice| format!("; {advice}")).unwrap_or_default();
+    Fault::of_type_quoting(|quoting| {
+        format!("{} and {} have no order{advice}", left.shown(quoting), right.shown(quoting))
+    })
 }
 
 fn string_order(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome<Ordering> {
@@ -273,11 +277,13 @@ fn string_order(left: &Text<'_>, right: &Text<'_>, meter: &mut Meter) -> Outcome
     }
 
     let [values, conversion] = kind;
-    Err(Fault::of_type(format!(
-        "{} and {} have another order as {values} than as strings: write `{conversion}(x)`, or `string(x)`",
-        quoted(left),
-        quoted(right)
-    )))
+    Err(Fault::of_type_quoting(|quoting| {
+        format!(
+            "{} and {} have another order as {values} than as strings: write `{conversion}(x)`, or `string(x)`",
+            quoting.string(left),
+            quoting.string(right)
+        )
+    }))
 }
 
 /// Refuses to compare a stored decimal or time by its characters with a string that is mistyped or of another type, such as
@@ -298,12 +304,14 @@ fn check_is_comparable(typed: &Text<'_>, other: &Text<'_>, meter: &mut Meter) ->
     if value.kind() == Kind::Timestamp && !other.is_typed() && is_start_of_timestamp(other) && is_exact {
         return Ok(());
     }
-    Err(Fault::of_type(format!(
-        "{} is {}, but {} is not",
-        quoted(typed),
-        value.kind().described(),
-        quoted(other)
-    )))
+    Err(Fault::of_type_quoting(|quoting| {
+        format!(
+            "{} is {}, but {} is not",
+            quoting.string(typed),
+            value.kind().described(),
+            quoting.string(other)
+        )
+    }))
 }
 
 /// A schema accepts durations with months or years. They have no fixed length, so they have no order.

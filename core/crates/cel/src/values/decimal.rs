@@ -5,7 +5,7 @@
 //!
 //! In JSON, a decimal is text: many programs read JSON numbers as binary fractions, which cannot represent `0.1`.
 
-use super::fault::quoted;
+use super::message::{Message, Quoting};
 use std::cmp::Ordering;
 use std::fmt;
 
@@ -51,24 +51,24 @@ impl Rounding {
         ("floor", Self::Floor),
     ];
 
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, Message> {
         Self::ALL.into_iter().find(|(name, _)| *name == text).map(|(_, mode)| mode).ok_or_else(|| {
             let names = Self::ALL.map(|(name, _)| name).join(", ");
-            format!("{} is not a way to round; use {names}", quoted(text))
+            Message::quoting(|quoting| format!("{} is not a way to round; use {names}", quoting.string(text)))
         })
     }
 }
 
 const TOO_LARGE: &str = "the result has too many digits for a decimal";
 
-fn power_of_ten(exponent: u32) -> Result<i128, String> {
-    10_i128.checked_pow(exponent).ok_or_else(|| TOO_LARGE.to_owned())
+fn power_of_ten(exponent: u32) -> Result<i128, Message> {
+    10_i128.checked_pow(exponent).ok_or_else(|| Message::from(TOO_LARGE))
 }
 
 /// Divides whole numbers, and rounds the result.
-fn divide_rounded(dividend: i128, divisor: i128, mode: Rounding) -> Result<i128, String> {
+fn divide_rounded(dividend: i128, divisor: i128, mode: Rounding) -> Result<i128, Message> {
     // The smallest integer divided by -1 does not fit.
-    let quotient = dividend.checked_div(divisor).ok_or_else(|| TOO_LARGE.to_owned())?;
+    let quotient = dividend.checked_div(divisor).ok_or_else(|| Message::from(TOO_LARGE))?;
     let remainder = dividend % divisor;
     if remainder == 0 {
         return Ok(quotient);
@@ -89,7 +89,11 @@ fn divide_rounded(dividend: i128, divisor: i128, mode: Rounding) -> Result<i128,
     };
 
     let step = if is_negative { -1 } else { 1 };
-    if away_from_zero { quotient.checked_add(step).ok_or_else(|| TOO_LARGE.to_owned()) } else { Ok(quotient) }
+    if away_from_zero {
+        quotient.checked_add(step).ok_or_else(|| Message::from(TOO_LARGE))
+    } else {
+        Ok(quotient)
+    }
 }
 
 /// The digits before and after the point, if the text is a number of at most so many bytes.
@@ -125,18 +129,22 @@ impl Decimal {
     }
 
     /// As [`parse`](Self::parse), with the reason for a failure.
-    pub(crate) fn try_parse(text: &str) -> Result<Self, String> {
-        Self::parse(text).ok_or_else(|| match split(text, usize::MAX) {
-            None => format!("{} is not a decimal number such as 12.50", quoted(text)),
+    pub(crate) fn try_parse(text: &str) -> Result<Self, Message> {
+        let reason = |quoting: Quoting| match split(text, usize::MAX) {
+            None => format!("{} is not a decimal number such as 12.50", quoting.string(text)),
             Some((_, fraction)) if fraction.len() > DIGITS_MAX as usize => {
-                format!("{} has more than {DIGITS_MAX} digits after the point: use `round`", quoted(text))
+                format!(
+                    "{} has more than {DIGITS_MAX} digits after the point: use `round`",
+                    quoting.string(text)
+                )
             }
-            Some(_) => format!("{} has too many digits", quoted(text)),
-        })
+            Some(_) => format!("{} has too many digits", quoting.string(text)),
+        };
+        Self::parse(text).ok_or_else(|| Message::quoting(reason))
     }
 
     /// Parses a text with any number of digits after the point, and rounds it.
-    pub(crate) fn parse_rounded(text: &str, digits: u32, mode: Rounding) -> Result<Self, String> {
+    pub(crate) fn parse_rounded(text: &str, digits: u32, mode: Rounding) -> Result<Self, Message> {
         let kept = digits as usize + 1;
         let Some((whole, fraction)) = split(text, usize::MAX).filter(|(_, fraction)| fraction.len() >= kept)
         else {
@@ -172,19 +180,19 @@ impl Decimal {
     }
 
     /// The units of this number if it is written with `digits` digits after the point. They must not be fewer than its own.
-    fn with_digits(self, digits: u32) -> Result<i128, String> {
-        self.units.checked_mul(power_of_ten(digits - self.digits)?).ok_or_else(|| TOO_LARGE.to_owned())
+    fn with_digits(self, digits: u32) -> Result<i128, Message> {
+        self.units.checked_mul(power_of_ten(digits - self.digits)?).ok_or_else(|| Message::from(TOO_LARGE))
     }
 
     /// The units of both numbers with the same number of digits after the point, and that number.
-    fn aligned(self, other: Self) -> Result<(i128, i128, u32), String> {
+    fn aligned(self, other: Self) -> Result<(i128, i128, u32), Message> {
         let digits = self.digits.max(other.digits);
         Ok((self.with_digits(digits)?, other.with_digits(digits)?, digits))
     }
 
-    pub(crate) fn add(self, other: Self) -> Result<Self, String> {
+    pub(crate) fn add(self, other: Self) -> Result<Self, Message> {
         let (left, right, digits) = self.aligned(other)?;
-        let units = left.checked_add(right).ok_or_else(|| TOO_LARGE.to_owned())?;
+        let units = left.checked_add(right).ok_or_else(|| Message::from(TOO_LARGE))?;
         Ok(Self { units, digits })
     }
 
@@ -200,16 +208,21 @@ impl Decimal {
         self.divide(Self::whole(count.into()), digits, Rounding::HalfUp).ok()
     }
 
-    pub(crate) fn subtract(self, other: Self) -> Result<Self, String> {
+    /// `why` continues the calculation as a sentence.
+    fn failure(self, sign: char, other: Self, why: &str) -> Message {
+        Message::quoting(|quoting| format!("{} {sign} {}{why}", quoting.value(self), quoting.value(other)))
+    }
+
+    pub(crate) fn subtract(self, other: Self) -> Result<Self, Message> {
         self.add(other.negated()?)
     }
 
-    pub(crate) fn negated(self) -> Result<Self, String> {
-        let units = self.units.checked_neg().ok_or_else(|| TOO_LARGE.to_owned())?;
+    pub(crate) fn negated(self) -> Result<Self, Message> {
+        let units = self.units.checked_neg().ok_or_else(|| Message::from(TOO_LARGE))?;
         Ok(Self { units, digits: self.digits })
     }
 
-    pub(crate) fn multiply(self, other: Self) -> Result<Self, String> {
+    pub(crate) fn multiply(self, other: Self) -> Result<Self, Message> {
         let product = |left: Self, right: Self| {
             Some(Self { units: left.units.checked_mul(right.units)?, digits: left.digits + right.digits })
         };
@@ -218,8 +231,13 @@ impl Decimal {
         if result.digits <= DIGITS_MAX {
             return Ok(result);
         }
-        let help =
-            || format!("{self} * {other} has more than {DIGITS_MAX} digits after the point: round first");
+        let help = || {
+            self.failure(
+                '*',
+                other,
+                &format!(" has more than {DIGITS_MAX} digits after the point: round first"),
+            )
+        };
         result.exactly_rounded().ok_or_else(help)
     }
 
@@ -230,7 +248,7 @@ impl Decimal {
     }
 
     /// Divides, if the result is exact.
-    pub(crate) fn divide_exactly(self, other: Self) -> Result<Self, String> {
+    pub(crate) fn divide_exactly(self, other: Self) -> Result<Self, Message> {
         let divisor = other.shortest(0);
 
         // A large quotient has no room for all digits after the point.
@@ -248,7 +266,7 @@ impl Decimal {
         if is_exact {
             return Ok(quotient);
         }
-        Err(format!("{self} / {other} is not exact: use `divide(x, digits)`, which rounds"))
+        Err(self.failure('/', other, " is not exact: use `divide(x, digits)`, which rounds"))
     }
 
     /// Removes zeros at the end, but keeps at least so many digits.
@@ -260,13 +278,13 @@ impl Decimal {
     }
 
     /// Divides, with so many digits after the point.
-    pub(crate) fn divide(self, other: Self, digits: u32, mode: Rounding) -> Result<Self, String> {
+    pub(crate) fn divide(self, other: Self, digits: u32, mode: Rounding) -> Result<Self, Message> {
         if other.units == 0 {
-            return Err(format!("{self} / {other}: division by zero"));
+            return Err(self.failure('/', other, ": division by zero"));
         }
 
         let scaled = |units: i128, digits: u32| {
-            units.checked_mul(power_of_ten(digits)?).ok_or_else(|| TOO_LARGE.to_owned())
+            units.checked_mul(power_of_ten(digits)?).ok_or_else(|| Message::from(TOO_LARGE))
         };
 
         // A division of the units gives `self.digits - other.digits` digits. Scale one side to get `digits` instead.
@@ -281,7 +299,7 @@ impl Decimal {
     }
 
     /// The number with exactly so many digits after the point.
-    pub(crate) fn round(self, digits: u32, mode: Rounding) -> Result<Self, String> {
+    pub(crate) fn round(self, digits: u32, mode: Rounding) -> Result<Self, Message> {
         if digits >= self.digits {
             return Ok(Self { units: self.with_digits(digits)?, digits });
         }
@@ -290,7 +308,7 @@ impl Decimal {
     }
 
     /// The whole part.
-    pub(crate) fn truncated(self) -> Result<i128, String> {
+    pub(crate) fn truncated(self) -> Result<i128, Message> {
         Ok(self.units / power_of_ten(self.digits)?)
     }
 
@@ -383,7 +401,7 @@ mod tests {
     #[test]
     fn inexact_results_and_invalid_numbers_are_errors() {
         let error = decimal("1").divide_exactly(decimal("3")).expect_err("not exact");
-        assert!(error.contains("use `divide(x, digits)`"), "{error}");
+        assert!(error.to_string().contains("use `divide(x, digits)`"), "{error}");
         assert!(decimal("1").divide_exactly(decimal("0")).is_err());
         assert!(decimal("0.0000000001").multiply(decimal("0.0000000001")).is_err());
         assert!(decimal(&"9".repeat(38)).multiply(decimal("10")).is_err());

@@ -2,7 +2,8 @@
 //!
 //! Limit: 10,000 years, as in CEL.
 
-use super::fault::{Fault, Outcome, quoted};
+use super::fault::{Fault, Outcome};
+use super::message::Quoting;
 use jiff::{SignedDuration, Span, SpanRelativeTo};
 
 pub(crate) const PARSE_GAS: usize = 12;
@@ -23,8 +24,10 @@ pub fn parse(text: &str) -> Option<SignedDuration> {
 }
 
 pub(crate) fn try_parse(text: &str) -> Outcome<SignedDuration> {
-    let invalid = || format!("{} is not a duration: use `d`, `h`, `m`, `s` and `ms`", quoted(text));
-    parse(text).ok_or_else(|| Fault::of_value(invalid()))
+    let invalid = |quoting: Quoting| {
+        format!("{} is not a duration: use `d`, `h`, `m`, `s` and `ms`", quoting.string(text))
+    };
+    parse(text).ok_or_else(|| Fault::of_value_quoting(invalid))
 }
 
 /// The result of a calculation, if it is within the limit.

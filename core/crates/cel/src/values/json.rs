@@ -5,6 +5,7 @@
 
 use super::duration;
 use super::fault::{Fault, Outcome};
+use super::message::Message;
 use super::meter::{ALLOCATION_GAS, Meter};
 use super::shape::Shape;
 use super::timestamp::{self, Timestamp};
@@ -100,7 +101,9 @@ impl<'a> Value<'a> {
 
     fn to_json_at(&self, depth: usize, meter: &mut Meter) -> Outcome<Json> {
         if depth > DEPTH_MAX {
-            return Err(Fault::of_value(format!("the value is nested deeper than {DEPTH_MAX} levels")));
+            return Err(Fault::of_value(Message::plain(format!(
+                "the value is nested deeper than {DEPTH_MAX} levels"
+            ))));
         }
 
         match self {
@@ -162,7 +165,9 @@ impl Map<'_> {
             let name = key.key_text().unwrap_or_default();
             meter.copy(name.len())?;
             if fields.insert(name, value.to_json_at(depth + 1, meter)?).is_some() {
-                return Err(Fault::of_value(format!("the field `{}` is written twice", key.shown_as_key())));
+                return Err(Fault::of_value_quoting(|quoting| {
+                    format!("the field `{}` is written twice", quoting.value(key.shown_as_key()))
+                }));
             }
         }
         Ok(Json::Object(fields))
@@ -180,5 +185,5 @@ fn printed(text: String, meter: &mut Meter) -> Outcome<Json> {
 }
 
 fn no_json(what: &str) -> Fault {
-    Fault::of_value(format!("{what} cannot be converted to JSON"))
+    Fault::of_value(Message::plain(format!("{what} cannot be converted to JSON")))
 }

@@ -11,6 +11,7 @@
 //! The amount depends only on the expression and its inputs (INV-PRG-1).
 
 use super::fault::{Fault, Outcome};
+use super::message::Message;
 
 const READ_BYTES: usize = 64;
 const CREATED_BYTES: usize = 32;
@@ -58,7 +59,7 @@ impl Meter {
     pub(crate) fn create(&mut self, bytes: usize) -> Outcome<()> {
         if bytes > STRING_BYTES_MAX {
             let message = format!("the result has {bytes} bytes; at most {STRING_BYTES_MAX} are allowed");
-            return Err(Fault::of_value(message));
+            return Err(Fault::of_value(Message::plain(message)));
         }
         self.copy(bytes)
     }

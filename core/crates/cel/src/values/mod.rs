@@ -6,6 +6,7 @@ pub(crate) mod decimal;
 pub(crate) mod duration;
 pub(crate) mod fault;
 pub(crate) mod json;
+pub(crate) mod message;
 pub(crate) mod meter;
 pub(crate) mod operators;
 pub(crate) mod pattern;

@@ -16,6 +16,7 @@
 //! Limits: [`SOURCE_BYTES_MAX`] and [`COMPILED_BYTES_MAX`].
 
 use super::fault::{Fault, Outcome};
+use super::message::Message;
 use super::meter::Meter;
 use regex::{Regex, RegexBuilder};
 use regex_syntax::hir::{Class, Hir, HirKind, Look};
@@ -118,9 +119,9 @@ impl Pattern {
             return Ok(pattern);
         }
 
-        let (translated, syntax) = parse(source).map_err(Fault::of_value)?;
+        let (translated, syntax) = parse(source).map_err(without_values)?;
         meter.charge(size_of(&syntax).ranges.saturating_mul(RANGE_GAS))?;
-        let pattern = Rc::new(Self::build(&translated, &syntax).map_err(Fault::of_value)?);
+        let pattern = Rc::new(Self::build(&translated, &syntax).map_err(without_values)?);
 
         CACHED.with_borrow_mut(|cached| {
             cached.insert(0, (source.to_owned(), Rc::clone(&pattern)));
@@ -139,6 +140,11 @@ impl Pattern {
         meter.charge(2 + steps / 3)?;
         Ok(self.regex.is_match(text))
     }
+}
+
+/// No reason for an invalid pattern quotes a part of it.
+fn without_values(reason: String) -> Fault {
+    Fault::of_value(Message::plain(reason))
 }
 
 /// The pattern for the `regex` crate, and its syntax tree.

@@ -3,7 +3,7 @@
 //! `jiff::Timestamp` ends a day earlier, and other systems send 9999-12-31 for "no end". So a timestamp is a date and a time
 //! in UTC, and a time zone gives only its offset.
 
-use super::fault::{Fault, Outcome, quoted};
+use super::fault::{Fault, Outcome};
 use cloudlysis_machine::calendar::Zones;
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
@@ -133,10 +133,12 @@ pub(crate) fn zone(name: &str, zones: &Zones) -> Outcome<TimeZone> {
 
     let found = || fixed_offset(name).map(TimeZone::fixed).or_else(|| zones.get(name));
     (name.len() <= TEXT_BYTES_MAX).then(found).flatten().ok_or_else(|| {
-        Fault::of_value(format!(
-            "unknown time zone {}: use a name such as Europe/Amsterdam, or +02:00",
-            quoted(name)
-        ))
+        Fault::of_value_quoting(|quoting| {
+            format!(
+                "unknown time zone {}: use a name such as Europe/Amsterdam, or +02:00",
+                quoting.string(name)
+            )
+        })
     })
 }
 

@@ -7,7 +7,8 @@
 
 use super::decimal::Decimal;
 use super::duration;
-use super::fault::{Fault, Outcome, quoted, shortened};
+use super::fault::{Fault, Outcome};
+use super::message::{Message, Quoting, shortened};
 use super::meter::{ALLOCATION_GAS, Meter};
 use super::operators::Literal;
 use super::shape::Shape;
@@ -100,9 +101,9 @@ impl<T> Built<T> {
 
 fn one_deeper(depth: usize) -> Outcome<usize> {
     if depth >= DEPTH_MAX {
-        return Err(Fault::of_value(format!(
+        return Err(Fault::of_value(Message::plain(format!(
             "the value has more than {DEPTH_MAX} levels of lists and objects"
-        )));
+        ))));
     }
     Ok(depth + 1)
 }
@@ -141,10 +142,9 @@ impl<'a> Value<'a> {
     pub(crate) fn map(mut entries: Vec<(Self, Self)>, meter: &mut Meter) -> Outcome<Self> {
         sort_by_key(&mut entries, meter)?;
         if let Some(pair) = entries.windows(2).find(|pair| key_order(&pair[0].0, &pair[1].0).is_eq()) {
-            return Err(Fault::of_value(format!(
-                "the field `{}` is written twice",
-                pair[0].0.shown_as_key()
-            )));
+            return Err(Fault::of_value_quoting(|quoting| {
+                format!("the field `{}` is written twice", quoting.value(pair[0].0.shown_as_key()))
+            }));
         }
         Self::sorted_map(entries, meter)
     }
@@ -254,10 +254,10 @@ impl<'a> Value<'a> {
         if matches!(self, Self::String(_) | Self::Int(_) | Self::UInt(_) | Self::Bool(_)) {
             return Ok(self);
         }
-        Err(Fault::of_type(format!(
+        Err(Fault::of_type(Message::plain(format!(
             "a key must be a string, an integer or a bool, not {}",
             self.kind().described()
-        )))
+        ))))
     }
 
     /// A key as JSON has it.
@@ -270,13 +270,13 @@ impl<'a> Value<'a> {
 
     /// A key for a message.
     pub(crate) fn shown_as_key(&self) -> String {
-        self.as_str().map(shortened).or_else(|| self.key_text()).unwrap_or_else(|| self.shown())
+        self.as_str().map(shortened).or_else(|| self.key_text()).unwrap_or_else(|| self.shown(Quoting::Shown))
     }
 
     /// For a message: the kind, and the content of a string.
-    pub(crate) fn shown(&self) -> String {
+    pub(crate) fn shown(&self, quoting: Quoting) -> String {
         match self.as_str() {
-            Some(text) => format!("the string {}", quoted(text)),
+            Some(text) => format!("the string {}", quoting.string(text)),
             None => self.kind().described().to_owned(),
         }
     }

@@ -238,5 +238,5 @@ fn check_in_path(before: &str, value: &str, after: &[Piece]) -> Result<(), Progr
 
 fn moved(field: &str, problem: &str) -> ProgramError {
     let detail = format!("a value in `{field}` {problem}: the call would go to another address");
-    ProgramError::Output { detail }
+    ProgramError::output(crate::program::Message::plain(detail))
 }

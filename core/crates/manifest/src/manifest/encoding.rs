@@ -10,7 +10,7 @@
 //! Invariant: a value cannot add or change another parameter, because all separators in it are encoded.
 
 use crate::cel::url_encode;
-use crate::program::ProgramError;
+use crate::program::{Message, ProgramError};
 use serde_json::{Map, Value};
 
 /// How the items of a list are named in a form or a query.
@@ -97,7 +97,7 @@ fn add_pairs(name: &str, value: &Value, lists: Lists, pairs: &mut Vec<String>) {
 
 /// Checks the value of `form` or `query`, which `field` names.
 pub(super) fn fields_of<'v>(value: &'v Value, field: &str) -> Result<&'v Map<String, Value>, ProgramError> {
-    let invalid = |detail| Err(ProgramError::Output { detail });
+    let invalid = |detail: String| Err(ProgramError::output(Message::plain(detail)));
     let Value::Object(fields) = value else { return invalid(format!("`{field}` must be an object")) };
     if fields.values().any(has_bracket_in_a_key) {
         return invalid(format!("the name of a nested field in `{field}` contains `[` or `]`"));

@@ -117,9 +117,7 @@ impl HttpParts {
         let checked = match self.options.format {
             BodyFormat::Form(_) => encoding::fields_of(&content, "form").map(drop),
             BodyFormat::Text | BodyFormat::Json if content.is_string() => Ok(()),
-            BodyFormat::Text | BodyFormat::Json => {
-                Err(ProgramError::Output { detail: "`text` must be a string".into() })
-            }
+            BodyFormat::Text | BodyFormat::Json => Err(ProgramError::output("`text` must be a string")),
         };
         checked.map_err(|error| error.at(template.location()))?;
         Ok(Some(content))

@@ -16,7 +16,7 @@
 use super::request::INPUTS;
 use crate::program::dag::Expression;
 use crate::program::reader::{Fields, Reader};
-use crate::program::{Expected, Gas, Inputs, ProgramError};
+use crate::program::{Expected, Gas, Inputs, Message, ProgramError};
 use crate::source::exact;
 use crate::source::yaml::Node;
 use serde_json::Value;
@@ -142,14 +142,16 @@ pub(super) fn computed_key(key: &Expression, command: &Value, gas: &mut Gas) -> 
             exact::whole(&number).map_or_else(|| number.to_string(), |whole| whole.to_string())
         }
         other @ (Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_)) => {
-            let detail = format!("the result is {other}, but must be a string or a number");
-            return Err(ProgramError::Output { detail });
+            let detail = Message::quoting(|quoting| {
+                format!("the result is {}, but must be a string or a number", quoting.json(&other))
+            });
+            return Err(ProgramError::output(detail));
         }
     };
 
     if key.len() > KEY_BYTES_MAX {
         let detail = format!("the result has {} bytes; at most {KEY_BYTES_MAX} are allowed", key.len());
-        return Err(ProgramError::Output { detail });
+        return Err(ProgramError::output(Message::plain(detail)));
     }
     Ok(key)
 }

@@ -18,7 +18,7 @@ use super::work_item::{Item, read_work};
 use crate::program::contract::ReadSource;
 use crate::program::dag::{Contract, DagProgram};
 use crate::program::reader::{Fields, Reader};
-use crate::program::{Gas, Inputs, Program, ProgramError};
+use crate::program::{Gas, Inputs, Message, Program, ProgramError};
 use crate::source::suggest::closest;
 use crate::source::yaml::{Node, Span, Yaml};
 use cloudlysis_machine::CollectTree;
@@ -114,26 +114,32 @@ impl Native {
     }
 
     /// Checks that the output has only work items and timers that the manifest declares.
-    fn check(&self, output: &Value) -> Result<(), String> {
+    fn check(&self, output: &Value) -> Result<(), Message> {
         let items = |section: &str| output[section].as_array().map(Vec::as_slice).unwrap_or_default();
         for item in items("work") {
             let name = item["name"].as_str().unwrap_or_default();
             let declared = self.asks.iter().find(|(work, _)| work.as_str() == name);
             if !declared.is_some_and(|(_, kind)| is_of_kind(item, kind)) {
-                return Err(format!(
-                    "`{}` returns the work item `{name}`, which does not match its declaration in `{ASKS}`",
-                    self.name
-                ));
+                return Err(Message::quoting(|quoting| {
+                    format!(
+                        "`{}` returns the work item `{}`, which does not match its declaration in `{ASKS}`",
+                        self.name,
+                        if declared.is_some() { name.to_owned() } else { quoting.value(name) }
+                    )
+                }));
             }
         }
 
         for item in items("timers") {
             let name = item["name"].as_str().unwrap_or_default();
             if !self.sets.iter().any(|timer| timer.as_str() == name) {
-                return Err(format!(
-                    "`{}` sets the timer `{name}`, which is not listed in `{SETS}`",
-                    self.name
-                ));
+                return Err(Message::quoting(|quoting| {
+                    format!(
+                        "`{}` sets the timer `{}`, which is not listed in `{SETS}`",
+                        self.name,
+                        quoting.value(name)
+                    )
+                }));
             }
         }
         Ok(())
@@ -146,7 +152,7 @@ impl Program for SagaProgram {
             Self::Written(program) => program.run(inputs, gas),
             Self::Native(native) => {
                 let output = native.program.run(inputs, gas)?;
-                native.check(&output).map_err(|detail| ProgramError::Output { detail })?;
+                native.check(&output).map_err(ProgramError::output)?;
                 Ok(output)
             }
         }

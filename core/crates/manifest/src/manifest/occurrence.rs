@@ -14,7 +14,7 @@
 //! Not here: when an occurrence fires.
 
 use super::schedule::{ScheduleDef, ScheduleTarget};
-use crate::program::{Gas, ProgramError};
+use crate::program::{Gas, Message, ProgramError};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use serde_json::{Value, json};
@@ -103,10 +103,12 @@ impl ScheduleDef {
     /// [`ProgramError`] when an expression fails or gives an invalid id.
     pub fn fill(&self, occurrence: &Value, gas: &mut Gas) -> Result<FilledTarget, ProgramError> {
         let inputs = &[("occurrence", occurrence)];
-        let output = |detail: String| ProgramError::Output { detail };
         let parse_id = |what: &str, value: &Value| {
-            let text = value.as_str().ok_or_else(|| output(format!("{what} is {value}, not a string")))?;
-            EntityId::parse(text).map_err(|error| output(format!("{what}: {error}")))
+            let no_string =
+                || Message::quoting(|quoting| format!("{what} is {}, not a string", quoting.json(value)));
+            let text = value.as_str().ok_or_else(|| ProgramError::output(no_string()))?;
+            EntityId::parse(text)
+                .map_err(|error| ProgramError::output(Message::plain(format!("{what}: {error}"))))
         };
 
         Ok(match &self.target {

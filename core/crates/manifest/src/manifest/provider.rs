@@ -35,7 +35,7 @@ use super::secret::SecretHeader;
 use super::worker::WorkerOptions;
 use crate::program::dag::ValueTemplate;
 use crate::program::reader::{Fields, Reader};
-use crate::program::{Expected, Gas, Inputs, ProgramError};
+use crate::program::{self, Expected, Gas, Inputs, ProgramError};
 use crate::source::exact;
 use crate::source::yaml::{Node, Span, Yaml};
 use cloudlysis_machine::wire::subject::Subject;
@@ -363,9 +363,9 @@ fn line(
 fn one_line(value: &Value, what: &str) -> Result<String, ProgramError> {
     match value.as_str() {
         Some(text) if !text.contains(['\r', '\n']) => Ok(text.to_owned()),
-        Some(_) | None => Err(ProgramError::Output {
-            detail: format!("{what} is {value}, but must be a string of one line"),
-        }),
+        Some(_) | None => Err(ProgramError::output(program::Message::quoting(|quoting| {
+            format!("{what} is {}, but must be a string of one line", quoting.json(value))
+        }))),
     }
 }
 
@@ -375,8 +375,10 @@ fn status_code(status: &Value) -> Result<u16, ProgramError> {
     match whole.and_then(|number| u16::try_from(number).ok()) {
         Some(code @ 100..600) => Ok(code),
         Some(_) | None => {
-            let detail = format!("the status is {status}, but must be a number from 100 to 599");
-            Err(ProgramError::Output { detail })
+            let detail = program::Message::quoting(|quoting| {
+                format!("the status is {}, but must be a number from 100 to 599", quoting.json(status))
+            });
+            Err(ProgramError::output(detail))
         }
     }
 }

@@ -66,7 +66,11 @@ struct DurationField {
 
 const AFTER: DurationField =
     DurationField { name: "after", parse: after_ms, examples: "`500ms`, `90s`, `15m` or `2h 30m`" };
-const GRACE: DurationField = DurationField { name: "grace", parse: grace_ms, examples: "`0s` or `30s`" };
+const GRACE: DurationField = DurationField {
+    name: "grace",
+    parse: |text| grace_ms(text).map_err(|why| why.to_string()),
+    examples: "`0s` or `30s`",
+};
 
 fn check_duration(field: &DurationField, node: &Node, reader: &mut Reader<'_>) {
     let DurationField { name, parse, examples } = field;

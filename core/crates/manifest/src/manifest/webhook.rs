@@ -18,7 +18,7 @@
 use super::verify::{Scheme, Verify};
 use crate::program::dag::{Expression, ValueTemplate};
 use crate::program::reader::{Fields, Reader};
-use crate::program::{Expected, Gas, Inputs, ProgramError, shared_definitions};
+use crate::program::{Expected, Gas, Inputs, Message, ProgramError, shared_definitions};
 use crate::source::yaml::{Node, Span, Yaml};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use serde_json::Value;
@@ -185,7 +185,7 @@ impl WebhookDef {
                 Value::Bool(true) => return Ok(Some(case)),
                 Value::Bool(false) => {}
                 Value::Null | Value::Number(_) | Value::String(_) | Value::Array(_) | Value::Object(_) => {
-                    return Err(ProgramError::Output { detail: "`when` must be true or false".to_owned() });
+                    return Err(ProgramError::output("`when` must be true or false"));
                 }
             }
         }
@@ -217,7 +217,8 @@ impl WebhookDef {
             Some(header) => (&delivery.headers[header], format!("the header `{header}`")),
             None => (&delivery.body["id"], "`id` in its body".to_owned()),
         };
-        id_text(value).ok_or_else(|| ProgramError::Output { detail: format!("the delivery needs {place}") })
+        id_text(value)
+            .ok_or_else(|| ProgramError::output(Message::plain(format!("the delivery needs {place}"))))
     }
 }
 
@@ -257,8 +258,9 @@ fn run_id(
         .ok_or_else(|| invalid(format!("{what} must be an integer, or a string that is not empty"), template))
 }
 
+/// `detail` must have no value.
 fn invalid(detail: String, template: &ValueTemplate) -> ProgramError {
-    ProgramError::Output { detail }.at(template.location())
+    ProgramError::output(Message::plain(detail)).at(template.location())
 }
 
 /// Warns of each `headers['X-Name']`, which no delivery has.

@@ -4,6 +4,7 @@
 //! not fit the contract, the result is a [`ProgramError::Output`] with the reason. Sizes are checked here too, so that a
 //! program can never produce something that does not fit into a message.
 
+mod undecodable;
 mod work;
 
 pub(crate) use work::row_command;
@@ -11,13 +12,14 @@ pub use work::{CommandTarget, ReadSource, ReadTarget, RowsTarget, SagaTarget, Ta
 
 use super::dag::{Contract, Section};
 use super::payload::FieldError;
-use super::{Gas, Inputs, Program, ProgramError};
+use super::{Gas, Inputs, Message, Program, ProgramError};
 use cloudlysis_machine::json::{OUTPUT_DEPTH_MAX, is_deeper_than};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::envelope::{AGGREGATE_ERASED, Event, PAYLOAD_BYTES_MAX, is_erasure};
 use cloudlysis_machine::wire::id::Name;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use undecodable::undecodable;
 use work::work_items;
 
 /// The maximum number of events of one command.
@@ -209,8 +211,9 @@ pub enum Then {
     Compensate,
 }
 
+/// `detail` must have no value.
 fn invalid_output(detail: impl Into<String>) -> ProgramError {
-    ProgramError::Output { detail: detail.into() }
+    ProgramError::output(Message::plain(detail))
 }
 
 /// Returns the value if its JSON has at most `bytes_max` bytes, and is not too deep to be read again.
@@ -288,9 +291,10 @@ fn run<T>(
 
     result.map_err(|error| match error {
         ProgramError::Located { .. } | ProgramError::OutOfTime { .. } => error,
-        ProgramError::Evaluation { .. } | ProgramError::Output { .. } | ProgramError::OutOfGas { .. } => {
-            error.at(program.location(inputs, &mut gas_at_start))
-        }
+        ProgramError::Evaluation { .. }
+        | ProgramError::Output { .. }
+        | ProgramError::OutOfGas { .. }
+        | ProgramError::Explained { .. } => error.at(program.location(inputs, &mut gas_at_start)),
     })
 }
 
@@ -298,7 +302,9 @@ fn take_flag(sections: &mut Map<String, Value>, name: &str) -> Result<bool, Prog
     match sections.remove(name) {
         None | Some(Value::Bool(false) | Value::Null) => Ok(false),
         Some(Value::Bool(true)) => Ok(true),
-        Some(other) => Err(invalid_output(format!("`{name}` must be true or false, not {other}"))),
+        Some(other) => Err(ProgramError::output(Message::quoting(|quoting| {
+            format!("`{name}` must be true or false, not {}", quoting.json(&other))
+        }))),
     }
 }
 
@@ -337,8 +343,8 @@ fn decision(sections: &mut Map<String, Value>) -> Result<Decision, ProgramError>
         (None, None) if erases => Ok(Decision::Accepted { events: vec![Event::erasure(None)], reply }),
         _ if erases => Err(invalid_output("`erase` cannot be used with `events` or `refusal`")),
         (Some(events), None) => {
-            let emitted: Vec<Emitted> = serde_json::from_value(events)
-                .map_err(|error| invalid_output(format!("`events`: {error}")))?;
+            let emitted: Vec<Emitted> =
+                serde_json::from_value(events).map_err(|error| undecodable("events", &error))?;
             if emitted.is_empty() || emitted.len() > EVENTS_MAX {
                 return Err(invalid_output(format!(
                     "{} events; from 1 to {EVENTS_MAX} are allowed",
@@ -356,8 +362,8 @@ fn decision(sections: &mut Map<String, Value>) -> Result<Decision, ProgramError>
             Ok(Decision::Accepted { events: events.collect::<Result<_, ProgramError>>()?, reply })
         }
         (None, Some(refusal)) => {
-            let refusal: Refusal = serde_json::from_value(refusal)
-                .map_err(|error| invalid_output(format!("`refusal`: {error}")))?;
+            let refusal: Refusal =
+                serde_json::from_value(refusal).map_err(|error| undecodable("refusal", &error))?;
             Ok(Decision::Refused(refusal))
         }
         (None, None) => Ok(Decision::Refused(Refusal::new(
@@ -429,17 +435,31 @@ pub fn project(
 /// # Errors
 /// The reason why the text is not a valid duration.
 pub fn after_ms(text: &str) -> Result<u64, String> {
-    let invalid = || format!("{text:?} is not a duration: use `d`, `h`, `m`, `s` and `ms`");
+    duration_ms(text).map_err(|why| why.to_string())
+}
+
+pub(super) fn duration_ms(text: &str) -> Result<u64, Message> {
+    let invalid = || about(text, "is not a duration: use `d`, `h`, `m`, `s` and `ms`");
     let duration = crate::cel::parse_duration(text).ok_or_else(invalid)?;
     u64::try_from(duration.as_millis())
         .ok()
         .filter(|ms| *ms <= TIMER_MS_MAX)
-        .ok_or_else(|| format!("{text:?} is negative, or longer than ten years"))
+        .ok_or_else(|| about(text, "is negative, or longer than ten years"))
+}
+
+/// A sentence that begins with a string.
+fn about(text: &str, rest: &str) -> Message {
+    Message::quoting(|quoting| format!("{} {rest}", quoting.string(text)))
 }
 
 /// Parses the `grace` of a timer. Returns milliseconds.
-pub(crate) fn grace_ms(text: &str) -> Result<u64, String> {
-    let invalid = || format!("`grace`: {text:?} is not a duration from `0s` to `{}m`", GRACE_MS_MAX / 60_000);
+pub(crate) fn grace_ms(text: &str) -> Result<u64, Message> {
+    let minutes_max = GRACE_MS_MAX / 60_000;
+    let invalid = || {
+        Message::quoting(|quoting| {
+            format!("`grace`: {} is not a duration from `0s` to `{minutes_max}m`", quoting.string(text))
+        })
+    };
     after_ms(text).ok().filter(|ms| *ms <= GRACE_MS_MAX).ok_or_else(invalid)
 }
 
@@ -458,20 +478,25 @@ fn timer_items(sections: &mut Map<String, Value>) -> Result<Vec<TimerItem>, Prog
 
     let Some(timers) = sections.remove("timers") else { return Ok(Vec::new()) };
     let timers: Vec<RawTimer> =
-        serde_json::from_value(timers).map_err(|error| invalid_output(format!("`timers`: {error}")))?;
+        serde_json::from_value(timers).map_err(|error| undecodable("timers", &error))?;
     if timers.len() > TIMERS_MAX {
         return Err(invalid_output(format!("{} timers; at most {TIMERS_MAX} are allowed", timers.len())));
     }
 
     let due = |timer: &RawTimer| match (&timer.after, &timer.at) {
-        (Some(after), None) => after_ms(after).map(TimerDue::AfterMs).map_err(invalid_output),
+        (Some(after), None) => duration_ms(after).map(TimerDue::AfterMs).map_err(ProgramError::output),
         (None, Some(at)) => Wall::not_before(at).map(TimerDue::At).ok_or_else(|| {
-            invalid_output(format!("`timers`: {at:?} is not an RFC 3339 time, such as 2026-11-21T05:00:00Z"))
+            ProgramError::output(Message::quoting(|quoting| {
+                format!(
+                    "`timers`: {} is not an RFC 3339 time, such as 2026-11-21T05:00:00Z",
+                    quoting.string(at)
+                )
+            }))
         }),
         (None, None) | (Some(_), Some(_)) => Err(invalid_output("`timers`: use either `after` or `at`")),
     };
     let item = |timer: RawTimer| {
-        let grace_ms = timer.grace.as_deref().map(grace_ms).transpose().map_err(invalid_output)?;
+        let grace_ms = timer.grace.as_deref().map(grace_ms).transpose().map_err(ProgramError::output)?;
         Ok(TimerItem { due: due(&timer)?, name: timer.name, grace_ms })
     };
     timers.into_iter().map(item).collect()
@@ -479,7 +504,7 @@ fn timer_items(sections: &mut Map<String, Value>) -> Result<Vec<TimerItem>, Prog
 
 fn cancelled(sections: &mut Map<String, Value>) -> Result<Vec<Name>, ProgramError> {
     let Some(names) = sections.remove("cancel") else { return Ok(Vec::new()) };
-    serde_json::from_value(names).map_err(|error| invalid_output(format!("`cancel`: {error}")))
+    serde_json::from_value(names).map_err(|error| undecodable("cancel", &error))
 }
 
 /// Runs an `on_event` program.

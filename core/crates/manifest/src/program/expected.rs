@@ -1,7 +1,7 @@
 //! What the result of an expression is used as. `validate` checks its type against that, and a run checks its value.
 
-use super::contract::after_ms;
-use crate::cel::{Kind, Type};
+use super::contract::duration_ms;
+use crate::cel::{Kind, Message, Quoting, Type};
 use cloudlysis_machine::time::Wall;
 use serde_json::Value;
 
@@ -57,16 +57,16 @@ impl Expected {
     }
 
     /// Checks a string that it has become in JSON.
-    fn check_string(self, text: &str) -> Result<(), String> {
+    fn check_string(self, text: &str) -> Result<(), Message> {
         if self == Self::Duration {
-            after_ms(text)?;
+            duration_ms(text)?;
         } else if self == Self::Time && Wall::not_before(text).is_none() {
             return Err(self.mismatch(&text.into()));
         }
         Ok(())
     }
 
-    pub(super) fn check_value(self, value: &Value) -> Result<(), String> {
+    pub(super) fn check_value(self, value: &Value) -> Result<(), Message> {
         let fits = match self {
             Self::Value | Self::Intermediate | Self::Key => true,
             Self::Condition => value.is_boolean(),
@@ -81,11 +81,17 @@ impl Expected {
         value.as_str().map_or(Ok(()), |text| self.check_string(text))
     }
 
-    fn mismatch(self, value: &Value) -> String {
+    fn mismatch(self, value: &Value) -> Message {
         let text = value.to_string();
         let (start, rest) = text.split_at(text.floor_char_boundary(SHOWN_BYTES_MAX));
         let more = if rest.is_empty() { "" } else { "…" };
-        format!("expected {}, but the value is {start}{more}", self.described())
+        Message::quoting(|quoting| {
+            let found = match quoting {
+                Quoting::Shown => format!("{start}{more}"),
+                Quoting::Hidden => quoting.json(value),
+            };
+            format!("expected {}, but the value is {found}", self.described())
+        })
     }
 
     /// The message and the help if no value of this type fits.
@@ -108,7 +114,9 @@ impl Expected {
         if stored.kinds().any(fits) || (is_only_null && self.check_value(&Value::Null).is_ok()) {
             let is_only_strings = stored.kinds().all(|kind| kind == Kind::String);
             let mut strings = stored.strings().filter(|_| is_only_strings).into_iter().flatten();
-            return strings.find_map(|text| self.check_string(text).err()).map(|message| (message, None));
+            return strings
+                .find_map(|text| self.check_string(text).err())
+                .map(|message| (message.to_string(), None));
         }
 
         let wanted = if self == Self::Value { "a value that JSON has" } else { self.described() };

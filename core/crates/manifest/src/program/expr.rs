@@ -14,7 +14,7 @@ use super::gas::Gas;
 use super::opaque::Opaque;
 use super::reader::{OptionalRead, Reader, part_of};
 use crate::cel::{
-    self, Checker, Definitions, Evaluator, Fault, Kind, Parsed, Shapes, Type, Value, Variables,
+    self, Checker, Definitions, Evaluator, Fault, Kind, Message, Parsed, Shapes, Type, Value, Variables,
 };
 use crate::source::yaml::{Node, Span, Yaml};
 use cloudlysis_machine::calendar::Zones;
@@ -66,7 +66,7 @@ pub(super) struct Failure<'a> {
 enum Cause {
     Fault(Fault),
     /// The result does not fit its use.
-    Unexpected(String),
+    Unexpected(Message),
 }
 
 impl From<Fault> for Failure<'_> {
@@ -98,10 +98,8 @@ pub(super) fn evaluate<'a, T>(
     result.map_err(|Failure { cause, expr }| {
         let error = match cause {
             Cause::Fault(Fault::OutOfGas) => gas.exhausted(),
-            Cause::Fault(Fault::Type(detail) | Fault::Value(detail)) => {
-                ProgramError::Evaluation { detail: detail.into() }
-            }
-            Cause::Unexpected(detail) => ProgramError::Output { detail },
+            Cause::Fault(Fault::Type(detail) | Fault::Value(detail)) => ProgramError::evaluation(detail),
+            Cause::Unexpected(detail) => ProgramError::output(detail),
         };
         error.at(expr.map(Expr::location))
     })

@@ -36,7 +36,7 @@ mod sections;
 pub(crate) mod shared_definitions;
 mod template;
 
-pub use crate::cel::{Definitions, ExprError, SOURCE_BYTES_MAX};
+pub use crate::cel::{Definitions, ExprError, Message, Quoting, SOURCE_BYTES_MAX};
 pub use expected::Expected;
 pub(crate) use expr::Piece;
 pub use gas::{GAS_MAX_DEFAULT, Gas};
@@ -48,13 +48,13 @@ use serde_json::Value;
 use std::fmt::Debug;
 use thiserror::Error;
 
-/// What an error has instead of its details, if the application has personal fields.
-const HIDDEN: &str = "the details are hidden, because they may be personal";
+/// What an error has instead of a text that does not tell its values from the rest.
+const HIDDEN: &str = "the details are hidden, because they may quote a value";
 
 /// A value for the text of an error. With `hides_values`, the text has a placeholder instead.
 #[must_use]
 pub fn quote(value: &Value, hides_values: bool) -> String {
-    if hides_values { "(hidden, because it may be personal)".to_owned() } else { value.to_string() }
+    Quoting::hidden_if(hides_values).json(value)
 }
 
 /// Whether an application can give this name to a definition: it is an identifier, and expressions do not know it yet.
@@ -89,6 +89,8 @@ pub trait Program: Debug + Send + Sync {
 }
 
 /// The reason why a program gave no result.
+///
+/// [`evaluation`](Self::evaluation) and [`output`](Self::output) make errors that keep their causes where values are hidden.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ProgramError {
     /// An expression failed: for example because of a missing field, a wrong type, or an overflow.
@@ -106,6 +108,9 @@ pub enum ProgramError {
     /// A native program has not returned within its time limit.
     #[error("out of time: {detail}")]
     OutOfTime { detail: String },
+    /// `Evaluation` or `Output`, with a text that quotes no value.
+    #[error("{error}")]
+    Explained { error: Box<ProgramError>, without_values: String },
     /// One of the others, with its place in a manifest.
     #[error("{error} ({location})")]
     Located {
@@ -116,6 +121,24 @@ pub enum ProgramError {
 }
 
 impl ProgramError {
+    /// See [`Self::Evaluation`].
+    pub fn evaluation(detail: impl Into<Message>) -> Self {
+        Self::explained(&detail.into(), |detail| Self::Evaluation { detail })
+    }
+
+    /// See [`Self::Output`].
+    pub fn output(detail: impl Into<Message>) -> Self {
+        Self::explained(&detail.into(), |detail| Self::Output { detail })
+    }
+
+    fn explained(detail: &Message, variant: fn(String) -> Self) -> Self {
+        let with = |quoting| variant(detail.text(quoting).to_owned());
+        Self::Explained {
+            error: Box::new(with(Quoting::Shown)),
+            without_values: with(Quoting::Hidden).to_string(),
+        }
+    }
+
     /// The same error with a location, unless it has one.
     #[must_use]
     pub fn at(self, location: Option<String>) -> Self {
@@ -127,17 +150,19 @@ impl ProgramError {
         }
     }
 
-    /// The error as text. With `hides_values`, it lacks the details, because these can quote an input.
+    /// The error as text. With `hides_values`, it quotes no value: it keeps names, types, sizes and causes.
     #[must_use]
     pub fn describe(&self, hides_values: bool) -> String {
         match self {
             Self::Located { error, location } => format!("{} ({location})", error.describe(hides_values)),
+            Self::Explained { without_values, .. } if hides_values => without_values.clone(),
             Self::Evaluation { .. } if hides_values => format!("expression failed: {HIDDEN}"),
             Self::Output { .. } if hides_values => format!("invalid output: {HIDDEN}"),
             Self::Evaluation { .. }
             | Self::Output { .. }
             | Self::OutOfGas { .. }
-            | Self::OutOfTime { .. } => self.to_string(),
+            | Self::OutOfTime { .. }
+            | Self::Explained { .. } => self.to_string(),
         }
     }
 
@@ -149,7 +174,7 @@ impl ProgramError {
             Self::Output { .. } => "output",
             Self::OutOfGas { .. } => "out_of_gas",
             Self::OutOfTime { .. } => "out_of_time",
-            Self::Located { error, .. } => error.kind(),
+            Self::Explained { error, .. } | Self::Located { error, .. } => error.kind(),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! not match is an error of the program that made it. Schemas can refer to each other by the paths of their files
 //! (`schemas/address.json`); nothing is loaded from elsewhere.
 
+mod errors;
 mod exact;
 mod integers;
 pub(crate) mod keywords;
@@ -14,8 +15,8 @@ pub use keywords::FORMATS;
 
 use super::ProgramError;
 use super::opaque::Opaque;
-use crate::cel::Type;
-use boon::{Compiler, Draft, ErrorKind, SchemaIndex, Schemas, UrlLoader, ValidationError};
+use crate::cel::{Message, Quoting, Type};
+use boon::{Compiler, Draft, SchemaIndex, Schemas, UrlLoader};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -116,26 +117,43 @@ impl PayloadSchema {
     /// All wrong fields of a payload, in order.
     #[must_use]
     pub fn errors(&self, payload: &Value) -> Vec<FieldError> {
-        self.errors_in("payload", payload)
+        self.errors_hiding(payload, &|_| false)
+    }
+
+    /// The same without the values in some top fields. `is_hidden` gets `None` for the whole payload.
+    #[must_use]
+    pub fn errors_hiding(
+        &self,
+        payload: &Value,
+        is_hidden: &dyn Fn(Option<&str>) -> bool,
+    ) -> Vec<FieldError> {
+        self.errors_in("payload", payload, is_hidden)
     }
 
     /// The paths of the fields begin with `name`.
-    fn errors_in(&self, name: &str, value: &Value) -> Vec<FieldError> {
+    fn errors_in(
+        &self,
+        name: &str,
+        value: &Value,
+        is_hidden: &dyn Fn(Option<&str>) -> bool,
+    ) -> Vec<FieldError> {
         let Compiled { schemas, index, rules, .. } = &*self.compiled;
         rules.make_current();
         let Err(error) = schemas.validate(value, *index) else { return Vec::new() };
 
-        let mut errors = BTreeSet::new();
-        collect(name, &error, &mut errors);
-        errors.into_iter().take(ERRORS_MAX).collect()
+        let sources = self.files().values().chain([&self.source]);
+        errors::of(&error, name, sources, is_hidden).into_iter().take(ERRORS_MAX).collect()
     }
 
     /// Says which fields of a value with this name are wrong, if any are.
-    pub(crate) fn mismatch(&self, name: &str, value: &Value) -> Option<String> {
-        let errors = self.errors_in(name, value);
-        let fields: Vec<String> =
-            errors.iter().map(|error| format!("`{}`: {}", error.field, error.message)).collect();
-        (!fields.is_empty()).then(|| format!("`{name}` does not match its schema: {}", fields.join("; ")))
+    pub(crate) fn mismatch(&self, name: &str, value: &Value) -> Option<Message> {
+        let fields = |quoting: Quoting| {
+            let errors = self.errors_in(name, value, &|_| quoting == Quoting::Hidden);
+            Vec::from_iter(errors.iter().map(|error| format!("`{}`: {}", error.field, error.message)))
+        };
+        let describe =
+            |quoting| format!("`{name}` does not match its schema: {}", fields(quoting).join("; "));
+        (!fields(Quoting::Shown).is_empty()).then(|| Message::quoting(describe))
     }
 
     /// Checks a state or a row that a program has made.
@@ -143,7 +161,7 @@ impl PayloadSchema {
     /// # Errors
     /// [`ProgramError::Output`] with all wrong fields.
     pub fn check(&self, name: &str, value: &Value) -> Result<(), ProgramError> {
-        self.mismatch(name, value).map_or(Ok(()), |detail| Err(ProgramError::Output { detail }))
+        self.mismatch(name, value).map_or(Ok(()), |detail| Err(ProgramError::output(detail)))
     }
 
     /// The type of the values that it accepts.
@@ -160,63 +178,6 @@ impl PayloadSchema {
     /// A message and a help for each keyword that checks nothing, also in the files that it uses.
     pub(crate) fn keywords_without_effect(&self) -> BTreeSet<(String, String)> {
         keywords::without_effect(self.files().values().chain([&self.source]))
-    }
-}
-
-/// The path of a JSON pointer, as expressions write it.
-fn path(root: &str, pointer: &str) -> String {
-    let mut out = root.to_owned();
-    for part in pointer.split('/').skip(1) {
-        // A JSON pointer writes `/` as `~1`, and `~` as `~0`.
-        let part = part.replace("~1", "/").replace("~0", "~");
-        if part.bytes().all(|byte| byte.is_ascii_digit()) && !part.is_empty() {
-            out.push_str(&format!("[{part}]"));
-        } else {
-            out.push_str(&format!(".{part}"));
-        }
-    }
-    out
-}
-
-const MISSING: &str = "it is missing";
-
-impl FieldError {
-    /// Replaces a message that can quote the value of the field.
-    pub fn hide_value(&mut self) {
-        if self.message != MISSING {
-            self.message = format!("it does not match the schema; {}", super::HIDDEN);
-        }
-    }
-}
-
-/// Adds one entry for each wrong field in a tree of validation errors.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds describe themselves")]
-fn collect(root: &str, error: &ValidationError<'_, '_>, out: &mut BTreeSet<FieldError>) {
-    let field = path(root, &error.instance_location.to_string());
-    let mut add =
-        |field: String, message: &str| out.insert(FieldError { field, message: message.to_owned() });
-    match &error.kind {
-        ErrorKind::Required { want } => {
-            for name in want {
-                add(format!("{field}.{name}"), MISSING);
-            }
-        }
-        ErrorKind::AdditionalProperties { got } => {
-            for name in got {
-                add(format!("{field}.{name}"), "there is no such field");
-            }
-        }
-        ErrorKind::Format { want, err, .. } if want.starts_with(exact::PREFIX) => {
-            add(field, &err.to_string());
-        }
-        // The parts of an alternative that did not match would say too much.
-        kind @ (ErrorKind::AnyOf | ErrorKind::OneOf(_)) => {
-            add(field, &kind.to_string());
-        }
-        _ if !error.causes.is_empty() => error.causes.iter().for_each(|cause| collect(root, cause, out)),
-        kind => {
-            add(field, &kind.to_string());
-        }
     }
 }
 

@@ -1,7 +1,11 @@
 //! Tests of the contracts: program outputs are converted into decisions.
 
 use super::*;
+use crate::program::Expected;
+use crate::program::payload::PayloadSchema;
+use proptest::prelude::*;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// A native program with a fixed output.
 #[derive(Debug)]
@@ -35,7 +39,7 @@ fn a_decision_is_events_or_a_refusal() {
         json!([]),
         json!({ "events": [{ "type": "big", "payload": "x".repeat(PAYLOAD_BYTES_MAX) }] }),
     ] {
-        assert!(matches!(decide(wrong), Err(ProgramError::Output { .. })));
+        assert!(decide(wrong).is_err_and(|error| error.kind() == "output"));
     }
 }
 
@@ -90,7 +94,7 @@ fn a_reaction_contains_work_items_timers_and_the_next_status() {
         json!({ "timers": vec![json!({ "name": "late", "after": "1s" }); TIMERS_MAX + 1] }),
         json!({ "cancel": [7] }),
     ] {
-        assert!(matches!(react(wrong), Err(ProgramError::Output { .. })));
+        assert!(react(wrong).is_err_and(|error| error.kind() == "output"));
     }
     assert!(react(json!({ "work": [{ "name": "x" }] })).is_err());
 }
@@ -102,5 +106,92 @@ fn a_value_that_could_not_be_read_again_is_an_error_of_its_program() {
         evolve(&FixedOutput(json!({ "state": state })), &json!({}), &json!({}), &mut gas())
     };
     assert!(evolve(OUTPUT_DEPTH_MAX).is_ok());
-    assert!(matches!(evolve(OUTPUT_DEPTH_MAX + 1), Err(ProgramError::Output { .. })));
+    assert!(evolve(OUTPUT_DEPTH_MAX + 1).is_err_and(|error| error.kind() == "output"));
+}
+
+/// Any JSON whose strings, numbers and keys have the mark `zq` or `77`.
+fn marked_value() -> impl Strategy<Value = Value> {
+    let text = || "(zq|7777|zq, expected zq|zq is empty|`zq`|zq zq){1,3}";
+    let leaf =
+        prop_oneof![text().prop_map(Value::from), Just(json!(777)), Just(json!(-77.7)), Just(json!(null))];
+    leaf.prop_recursive(2, 8, 3, move |inner| {
+        prop_oneof![
+            prop::collection::vec(inner.clone(), 0..3).prop_map(Value::from),
+            prop::collection::vec((text(), inner), 0..3).prop_map(Value::from_iter),
+        ]
+    })
+}
+
+/// Copies of a value, in each of which one part is replaced, or one object has a further field.
+fn with_one_part(whole: &Value, part: &Value) -> Vec<Value> {
+    let mut copies = vec![part.clone()];
+    let mut add = |change: &dyn Fn(&mut Value)| change(copies.push_mut(whole.clone()));
+
+    if let Some(fields) = whole.as_object() {
+        add(&|copy| copy["zq"] = part.clone());
+        for (name, field) in fields {
+            with_one_part(field, part).iter().for_each(|field| add(&|copy| copy[name] = field.clone()));
+        }
+    }
+    for (at, item) in whole.as_array().into_iter().flatten().enumerate() {
+        with_one_part(item, part).iter().for_each(|item| add(&|copy| copy[at] = item.clone()));
+    }
+    copies
+}
+
+/// The errors of all contracts and schemas for outputs with this value in any place.
+fn errors_with(value: &Value) -> Vec<ProgramError> {
+    let outputs = json!([
+        { "events": [{ "type": "a", "payload": 1 }], "reply": 1, "erase": false },
+        { "refusal": { "code": "a", "message": "b" } },
+        { "set": {}, "complete": true, "cancel": ["a"], "delete": false },
+        { "timers": [{ "name": "a", "after": "1s", "grace": "1s" }, { "name": "b", "at": "2026-01-01T00:00:00Z" }] },
+        { "work": [{ "name": "a", "command": { "aggregate": "a", "id": "b", "name": "c" } }, { "name": "b", "saga": { "name": "a" } }] },
+        { "work": [{ "name": "a", "read": { "view": "a", "id": "b" } }, { "name": "b", "effect": { "name": "a" } }] },
+    ]);
+
+    let mut errors = Vec::new();
+    for output in outputs.as_array().into_iter().flatten().flat_map(|output| with_one_part(output, value)) {
+        let (program, none) = (&FixedOutput(output), &Value::Null);
+        errors.extend(decide(program, none, none, &mut gas()).err());
+        errors.extend(react(program, none, none, &mut gas()).err());
+        errors.extend(project(program, none, (none, None), &mut gas()).err());
+    }
+    for expected in [Expected::Condition, Expected::Id, Expected::Duration, Expected::Time, Expected::List] {
+        errors.extend(expected.check_value(value).err().map(ProgramError::output));
+    }
+
+    let schemas = json!([
+        { "type": "boolean" }, { "enum": [1] }, { "const": 1 }, { "format": "email" }, { "format": "date" }, { "format": "decimal" },
+        { "pattern": "^a" }, { "minimum": 0, "maximum": 1 }, { "multipleOf": 2 }, { "maxLength": 1, "maxItems": 0 },
+        { "propertyNames": { "pattern": "^a" } }, { "additionalProperties": false }, { "unevaluatedProperties": false },
+        { "additionalProperties": { "required": ["a"], "items": { "type": "null" } } }, { "uniqueItems": true, "contains": false },
+    ]);
+    for schema in schemas.as_array().into_iter().flatten() {
+        let schema = PayloadSchema::compile(schema.clone(), &BTreeMap::new()).expect("a schema");
+        errors.extend(schema.check("state", value).err());
+    }
+    errors
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn an_error_hides_each_value_and_keeps_its_cause(value in marked_value()) {
+        for text in errors_with(&value).iter().map(|error| error.describe(true)) {
+            prop_assert!(!text.contains("zq") && !text.contains("77"), "{}", text);
+            prop_assert!(!text.contains(crate::program::HIDDEN), "{}", text);
+        }
+    }
+}
+
+#[test]
+fn an_error_without_values_has_sizes_and_limits() {
+    let output = FixedOutput(json!({ "complete": true, "result": "x".repeat(100_000) }));
+    let error = react(&output, &Value::Null, &Value::Null, &mut gas()).expect_err("too large");
+    assert_eq!(error.describe(true), "invalid output: result has 100002 bytes; at most 65536 are allowed");
+
+    let of_native = ProgramError::Evaluation { detail: "no account for zq".into() };
+    assert!(!of_native.describe(true).contains("zq"));
 }

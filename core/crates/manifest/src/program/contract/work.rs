@@ -2,7 +2,7 @@
 //!
 //! Limits: [`WORK_MAX`] items in one reaction, [`ITEM_BYTES_MAX`] for an `item`, and the size of a payload.
 
-use super::{ITEM_BYTES_MAX, STATE_BYTES_MAX, WORK_MAX, check_size, invalid_output};
+use super::{ITEM_BYTES_MAX, STATE_BYTES_MAX, WORK_MAX, check_size, invalid_output, undecodable};
 use crate::program::ProgramError;
 use cloudlysis_machine::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_machine::wire::id::{EntityId, Name};
@@ -111,8 +111,7 @@ pub(super) fn work_items(sections: &mut Map<String, Value>) -> Result<Vec<WorkIt
 
     // The payloads are moved, because the deserialiser would copy each one twice.
     let payloads: Vec<Value> = section.as_array_mut().into_iter().flatten().map(take_payload).collect();
-    let mut work =
-        Vec::<WorkItem>::deserialize(&section).map_err(|error| invalid_output(format!("`work`: {error}")))?;
+    let mut work = Vec::<WorkItem>::deserialize(&section).map_err(|error| undecodable("work", &error))?;
     if work.len() > WORK_MAX {
         return Err(invalid_output(format!("{} work items; at most {WORK_MAX} are allowed", work.len())));
     }
@@ -141,7 +140,7 @@ pub(crate) fn row_command(
     name: &Name,
     payload: Value,
 ) -> Result<CommandTarget, ProgramError> {
-    let id = EntityId::deserialize(id).map_err(|error| invalid_output(format!("`command`: {error}")))?;
+    let id = EntityId::deserialize(id).map_err(|error| undecodable("command", &error))?;
     check_size(&payload, "the payload of a work item", PAYLOAD_BYTES_MAX)?;
     Ok(CommandTarget { aggregate: aggregate.clone(), id, name: name.clone(), payload })
 }

@@ -60,7 +60,7 @@ impl DagProgram {
 
         let mismatch = event.and_then(|(_, event)| schema.mismatch("payload", &event["payload"]));
         let line = self.line_of_case(0).map(str::to_owned);
-        mismatch.map_or(Ok(()), |detail| Err(ProgramError::Evaluation { detail }.at(line)))
+        mismatch.map_or(Ok(()), |detail| Err(ProgramError::evaluation(detail).at(line)))
     }
 
     pub(super) fn evaluate<'a, T>(

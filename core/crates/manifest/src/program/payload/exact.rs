@@ -8,7 +8,7 @@
 //! validator, and further ones for decimals are an error.
 
 use super::keywords::{for_each_schema, takes_type_from_others};
-use crate::cel::{self, Decimal};
+use crate::cel::{self, Decimal, Message, Quoting};
 use boon::{Compiler, Format};
 use cloudlysis_machine::CollectTree;
 use serde_json::{Map, Number, Value, json};
@@ -49,6 +49,11 @@ thread_local! {
     /// The rules of the schema with which this thread validates.
     static CURRENT: RefCell<Rules> = RefCell::default();
 }
+
+/// Why a number breaks a [`Rule`].
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Violation(pub(super) Message);
 
 /// The keywords that were taken out of one schema object.
 #[derive(Clone, PartialEq, Debug)]
@@ -184,7 +189,7 @@ impl Rule {
         (is_needed && !keywords.is_empty()).then_some(Self { keywords, reads_strings })
     }
 
-    fn check(&self, value: &Value) -> Result<(), String> {
+    fn check(&self, value: &Value) -> Result<(), Violation> {
         let of_string = || {
             let text = value.as_str().filter(|_| self.reads_strings)?;
             Some(Measured { exact: Some(Decimal::parse(text)?), double: text.parse().ok()? })
@@ -198,12 +203,16 @@ impl Rule {
             if let Some(bound) =
                 limit(keyword).filter(|bound| !accepts(number.order(Measured::of_number(bound))))
             {
-                return Err(format!("must be {sign}{bound}, but got {value}"));
+                let write =
+                    |quoting: Quoting| format!("must be {sign}{bound}, but got {}", quoting.value(value));
+                return Err(Violation(Message::quoting(write)));
             }
         }
         match limit(MULTIPLE_OF) {
             Some(step) if !number.is_multiple_of(Measured::of_number(step)) => {
-                Err(format!("{value} is not a multiple of {step}"))
+                let write =
+                    |quoting: Quoting| format!("{} is not a multiple of {step}", quoting.value(value));
+                Err(Violation(Message::quoting(write)))
             }
             Some(_) | None => Ok(()),
         }

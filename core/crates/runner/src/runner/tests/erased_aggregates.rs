@@ -418,7 +418,7 @@ fn with_personal_fields_a_refused_compensation_quotes_no_response() {
     world.place_with("o-1", SECRET, SHORT);
 
     let (_, blocked) = world.only_blocked_key();
-    assert_eq!(blocked.cause.detail, "`refund` was refused: (hidden, because it may be personal)");
+    assert_eq!(blocked.cause.detail, "`refund` was refused: (hidden object, 2 fields)");
 }
 
 #[test]
