@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! $KV.APPLICATION.version.<n>   files, variables, author   written once. That is the commit point of a deployment
+//! $KV.APPLICATION.cleaned.<n>   the same                   replaces a version in which an earlier release has quoted a value
 //! $KV.APPLICATION.folder        the same                   what the nodes ran before the first one: version 0
 //! $KV.APPLICATION.seen          a list                     the folders of the machines, each from when it first appeared there
 //! $KV.APPLICATION.claims.<n>    {"after": …, "is_done": …} how far the stored aggregates have claimed new unique values
@@ -12,6 +13,10 @@
 //!
 //! Limits: [`VERSION_BYTES_MAX`] for one version. The oldest versions are removed when a bucket with a size is half full. The list
 //! has the last [`SEEN_MAX`] folders.
+
+mod cleaning;
+
+pub use cleaning::conflict_without_values;
 
 use crate::bucket::make_bucket;
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
@@ -57,6 +62,8 @@ pub struct Origin {
     pub accepted: Vec<String>,
     /// The version whose files it has, if it is a rollback.
     pub rollback_to: Option<u32>,
+    /// Earlier releases have quoted stored values in `accepted`.
+    pub quotes_no_value: bool,
 }
 
 /// A folder that a machine has got.
@@ -136,7 +143,10 @@ impl Bucket {
     }
 
     pub async fn version(&self, number: u32) -> Result<Option<Version>, VersionsError> {
-        self.read(&key_of(number)).await
+        match self.read(&key_of(number)).await? {
+            Some(version) => Ok(Some(version)),
+            None => self.read(&cleaning::key_of(number)).await,
+        }
     }
 
     /// Stores a version. Returns `false` if one with its number exists.
@@ -196,7 +206,8 @@ impl Bucket {
     }
 
     pub async fn claims(&self, version: u32) -> Result<Claims, VersionsError> {
-        Ok(self.read(&format!("claims.{version}")).await?.unwrap_or_default())
+        let stored: Option<Claims> = self.read(&format!("claims.{version}")).await?;
+        Ok(stored.unwrap_or_default().without_values())
     }
 
     /// Stores the progress of the claims, unless another node has stored more meanwhile.

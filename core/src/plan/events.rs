@@ -9,6 +9,8 @@
 use super::histories::{History, StoredEvent, fold, input_of, project};
 use super::parts::with_new_unique_values;
 use super::places::Place;
+use super::quotes::{self, UPCAST_FAILS};
+use super::retyped::{retyped_string, schema_of};
 use super::shapes::{self, Shapes};
 use super::values::{self, ReplacedStrings};
 use super::{Finding, Section, Severity};
@@ -18,7 +20,7 @@ use crate::manifest::{AggregateDef, App, ChangedInputs, EventField, ProjectionDe
 use crate::program::GAS_MAX_DEFAULT;
 use crate::wire::envelope::EventMessage;
 use crate::wire::id::{EntityId, Name, TenantId};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A finding, and what it was found in.
@@ -30,12 +32,26 @@ struct Found {
     counts: BTreeMap<String, u64>,
 }
 
+/// Why an event does not fit an application.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Misfit {
+    what: String,
+    /// It differs from one event to the next.
+    detail: String,
+}
+
+impl Misfit {
+    const fn new(what: String) -> Self {
+        Self { what, detail: String::new() }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct EventChecks<'a> {
     active: &'a App,
     next: &'a App,
     forms: &'a Shapes,
-    /// By what has failed. A message can quote a value, so only the first one counts.
+    /// By what has failed. Only the first detail counts.
     found: BTreeMap<String, Found>,
     /// The event types and forms that were tried.
     tried: BTreeSet<(Name, Name, String)>,
@@ -109,17 +125,18 @@ impl<'a> EventChecks<'a> {
             let count = self.forms.count_of(aggregate, &event.kind, &form);
             self.tried.insert((aggregate.clone(), event.kind.clone(), form.clone()));
 
-            let Some((name, mut misfits)) = misfits(next, message, nth) else { continue };
+            let Some((name, mut misfits)) = self.misfits(next, message, nth) else { continue };
             misfits.extend(
                 self.retyped_value(message, nth)
-                    .map(|path| format!("`payload{path}` would get another type")),
+                    .map(|path| Misfit::new(format!("`payload{path}` would get another type"))),
             );
             let before =
-                self::misfits(self.active, message, nth).map(|(_, misfits)| misfits).unwrap_or_default();
-            for misfit in misfits.difference(&before) {
-                let text = format!("stored `{aggregate}.{}` events: {misfit}", event.kind);
+                self.misfits(self.active, message, nth).map(|(_, misfits)| misfits).unwrap_or_default();
+            for Misfit { what, detail } in misfits.difference(&before) {
+                let text = format!("stored `{aggregate}.{}` events: {what}", event.kind);
                 let finding = || {
                     Finding::new(Section::Events, Severity::Error, text.clone())
+                        .with_detail(detail)
                         .at(Place::of(next, "aggregate", aggregate, &["events", name.as_str()]))
                         .with_remedy(format!(
                             "give `{name}` an `upcast` that converts them, or use `has` to read only the fields that they have"
@@ -132,6 +149,27 @@ impl<'a> EventChecks<'a> {
                 self.add(finding.id.clone(), || finding.at(place()), *seq, (form.clone(), count));
             }
         }
+    }
+
+    /// The name that an application has for an event, and why the event does not fit it. `None` if it has no such event.
+    fn misfits(
+        &self,
+        app: &'a App,
+        message: &EventMessage,
+        nth: usize,
+    ) -> Option<(&'a Name, BTreeSet<Misfit>)> {
+        let def = app.aggregates.get(&message.aggregate)?;
+        let (name, _) = def.event(&message.events[nth].kind)?;
+
+        let shown = |key: &str| quotes::key(key, [self.active, self.next]);
+        let misfits = match input_of(def, message, nth, name) {
+            Ok(input) => {
+                let misfits = app.misfits_of_payload(&def.name, name, &input["payload"], &shown);
+                misfits.into_iter().map(Misfit::new).collect_tree()
+            }
+            Err(why) => [Misfit { what: UPCAST_FAILS.to_owned(), detail: format!(": {why}") }].into(),
+        };
+        Some((name, misfits))
     }
 
     /// `name` is that of the event in the next application.
@@ -307,7 +345,8 @@ impl<'a> EventChecks<'a> {
             after.get(field).is_some_and(|own| !values::means_the_same(value, own))
         };
         for (field, _) in before.as_object().into_iter().flatten().filter(differs) {
-            let text = format!("the stored events of `{aggregate}` would give another `state.{field:.64}`");
+            let field = quotes::key(field, [self.active, next]);
+            let text = format!("the stored events of `{aggregate}` would give another `state.{field}`");
             self.add_to_aggregate(text.clone(), history, 0, || {
                 Finding::new(Section::Events, Severity::Error, text)
                     .at(Place::of(next, "aggregate", aggregate, &["events"]))
@@ -492,60 +531,9 @@ impl<'a> EventChecks<'a> {
     }
 }
 
-/// The name that an application has for an event, and why the event does not fit it. `None` if it has no such event.
-fn misfits<'a>(app: &'a App, message: &EventMessage, nth: usize) -> Option<(&'a Name, BTreeSet<String>)> {
-    let def = app.aggregates.get(&message.aggregate)?;
-    let (name, _) = def.event(&message.events[nth].kind)?;
-
-    Some(match input_of(def, message, nth, name) {
-        Ok(input) => (name, app.misfits_of_payload(&def.name, name, &input["payload"])),
-        Err(why) => (name, BTreeSet::from([format!("the upcast fails: {why}")])),
-    })
-}
-
 /// Whether the history of one aggregate is all that its programs can need. Otherwise they may read a row that another has created.
 fn has_only_own_rows(view: &ProjectionDef) -> bool {
     let is_by_aggregate =
         view.aggregates().len() == 1 && view.on.values().all(|source| source.has_aggregate_id());
     is_by_aggregate || !view.requires_rows()
-}
-
-/// The path of a decimal, a time or a duration that becomes another kind of string, but keeps its text. JSON does not show that.
-fn retyped_string([before, after]: [&Shape; 2], values: [&Value; 2]) -> Option<String> {
-    if let (Shape::Object(before, _), Shape::Object(after, _)) = (before, after) {
-        return before.iter().find_map(|(field, before)| {
-            let path = retyped_string([before, after.get(field)?], values.map(|value| &value[field]))?;
-            Some(format!(".{field}{path}"))
-        });
-    }
-    if let (Shape::List(before), Shape::List(after)) = (before, after) {
-        let mut items = values[0].as_array()?.iter().zip(values[1].as_array()?);
-        return items
-            .find_map(|pair| retyped_string([before, after], pair.into()))
-            .map(|path| format!("[]{path}"));
-    }
-
-    let is_time = |shape: &Shape| matches!(shape, Shape::Timestamp | Shape::DateTime | Shape::PlatformTime);
-    let are_strings = before.is_typed_string() && (after.is_typed_string() || *after == Shape::String);
-    let is_retyped = are_strings && before != after && !(is_time(before) && is_time(after));
-    (is_retyped && values[0].is_string() && values[0] == values[1]).then(String::new)
-}
-
-/// A JSON Schema that gives a payload this shape.
-fn schema_of(shape: &Shape) -> Value {
-    let string = |format: &str| json!({ "type": "string", "format": format });
-    match shape {
-        Shape::Unknown => json!({}),
-        Shape::String => json!({ "type": "string" }),
-        Shape::Integer => json!({ "type": "integer" }),
-        Shape::Decimal => string("decimal"),
-        Shape::Timestamp | Shape::DateTime | Shape::PlatformTime => string("date-time"),
-        Shape::Duration => string("duration"),
-        Shape::List(item) => json!({ "type": "array", "items": schema_of(item) }),
-        Shape::Object(fields, _) => {
-            let properties: Map<_, _> =
-                fields.iter().map(|(name, field)| (name.clone(), schema_of(field))).collect();
-            json!({ "type": "object", "properties": properties })
-        }
-    }
 }

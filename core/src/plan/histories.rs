@@ -1,4 +1,4 @@
-//! The stored events of one aggregate, and the state and the rows that programs make of them.
+//! The stored events of one aggregate, and the state and the rows that programs make of them. No error quotes a value.
 
 use crate::manifest::{AggregateDef, App, ProjectionDef};
 use crate::program::{GAS_MAX_DEFAULT, Gas, contract};
@@ -42,7 +42,7 @@ pub(super) fn input_of(
 ) -> Result<Value, String> {
     let input = message.program_input(name, &message.events[nth].payload, message.version + nth as u64);
     let Some(upcast) = def.upcasts.get(name) else { return Ok(input) };
-    upcast.apply(input, &mut Gas::new(GAS_MAX_DEFAULT)).map_err(|error| error.describe(def.hides_values))
+    upcast.apply(input, &mut Gas::new(GAS_MAX_DEFAULT)).map_err(|error| error.describe(true))
 }
 
 /// The state after a history. An unknown event ends it with null, because the index reports that.
@@ -56,16 +56,19 @@ pub(super) fn fold(def: &AggregateDef, history: &History) -> Result<Value, Failu
             let input = input_of(def, message, nth, name).map_err(|why| (at, why))?;
 
             let next = contract::evolve(program, &state, &input, &mut Gas::new(GAS_MAX_DEFAULT));
-            state = next.map_err(|error| (at, error.describe(def.hides_values)))?;
+            state = next.map_err(|error| (at, error.describe(true)))?;
         }
     }
     Ok(state)
 }
 
 pub(super) fn project(view: &ProjectionDef, history: &History) -> Result<BTreeMap<EntityId, Value>, Failure> {
+    let mut view = view.clone();
+    view.names.hides_values = true;
+
     let mut rows = BTreeMap::new();
     for (at, stored) in history.messages.iter().enumerate() {
-        project_in_memory(view, &stored.message, &mut rows).map_err(|why| (at, why))?;
+        project_in_memory(&view, &stored.message, &mut rows).map_err(|why| (at, why))?;
     }
     Ok(rows)
 }

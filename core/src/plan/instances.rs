@@ -5,7 +5,7 @@
 
 use super::places::Place;
 use super::review::Reviewer;
-use super::{Finding, Section, Severity};
+use super::{Finding, Section, Severity, quotes};
 use crate::manifest::{App, Hazard, HazardScope, ProgramName, Review, SagaDef, UnfitPrograms};
 use crate::saga::DEFINITIONS_MAX;
 use crate::saga::queries::open_work::{OpenDefinition, OpenWork, kind_of_refusal};
@@ -207,8 +207,9 @@ impl Reviewed<'_> {
             findings.push(finding.with_detail(detail).counting(*refused).with_remedy(DO_NOT_MIGRATE));
         }
         for (why, remedy) in
-            why_kept.iter().flat_map(|all| all.lines()).filter_map(|why| why.split_once(": "))
+            why_kept.iter().flat_map(|all| all.lines()).filter_map(|why| why.rsplit_once(": "))
         {
+            let why = quotes::without_key(why, |name| self.active.has_name(name) || self.next.has_name(name));
             let finding =
                 self.finding(migrate, Severity::Warning, &format!("instances keep their definition: {why}"));
             findings.push(finding.counting(*kept).with_remedy(remedy));

@@ -9,7 +9,7 @@
 //! | `parts` | the active application: its programs, views, effects, unique values and interfaces |
 //!
 //! Only what the change causes is reported. So each check also runs for the active application, and what it finds there is left
-//! out. What depends on values is only sampled.
+//! out. What depends on values is only sampled. No finding quotes a stored value, or names a tenant or an id (`quotes`).
 //!
 //! - INV-DEP-7: after a plan without errors, no checked program meets a missing name or field. The simulator tests that.
 
@@ -21,7 +21,9 @@ mod instances;
 mod moves;
 mod parts;
 mod places;
+mod quotes;
 mod rebuild;
+mod retyped;
 mod review;
 pub mod shapes;
 mod shared;
@@ -33,6 +35,7 @@ mod values;
 pub use folders::with_guards_after;
 pub use histories::{History, StoredEvent, why_unreadable};
 pub use instances::unfit_definitions;
+pub use quotes::title_without_values;
 pub use rebuild::RebuildGuards;
 pub use review::review_definitions;
 
@@ -82,7 +85,7 @@ pub struct Finding {
     pub section: Section,
     pub severity: Severity,
     pub message: String,
-    /// The beginning of `message`, which has no stored value. A version keeps it.
+    /// The beginning of `message`, which does not depend on an example. A version keeps it.
     #[serde(skip)]
     pub title: String,
     pub file: Option<String>,

@@ -21,6 +21,7 @@ use cloudlysis_io_nats::erasure::members::Members;
 use cloudlysis_io_nats::erasure::{
     Bucket, Erasure, ErasureError, Report, Reports, copies, forget_consumers, messages_of, readers, replicas,
 };
+use cloudlysis_io_nats::versions;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -192,6 +193,13 @@ impl Run {
         forget_consumers(&self.broker, &self.tenant, has_removed).await?;
         let was_placed = placements.forget(&self.tenant).await?;
         let tables = self.tables_with_rows(has_removed).await?;
+
+        // The NATS user of an installation that never deploys need not have a permission for that bucket.
+        if let Err(error) = versions::Bucket(self.broker.clone()).remove_quoted_values().await {
+            progress(&format!(
+                "warning: the versions that earlier releases have stored may still quote a value: {error}"
+            ));
+        }
 
         // If the user may not list streams, the copies are not reported.
         let copies = copies(&self.broker).await.unwrap_or_default();

@@ -1,5 +1,6 @@
 //! Tests of plans for one small application. The simulator tests generated pairs.
 
+mod quotes;
 mod rebuild;
 mod shared_fields;
 mod waiting_work;
@@ -96,9 +97,14 @@ fn work_of(app: &App, instances: u64) -> OpenWork {
 }
 
 fn plan_with(active: &App, next: &App, work: &OpenWork) -> Plan {
+    plan_for(active, next, work, &json!({ "due": "2026-01-01T00:00:00Z" }))
+}
+
+/// The plan for one funded job with this payload.
+fn plan_for(active: &App, next: &App, work: &OpenWork, payload: &Value) -> Plan {
     let stored = json!({
         "tenant_id": "acme", "aggregate_type": "job", "aggregate_id": "j-1", "version": 1, "event_type": "funded",
-        "payload": { "due": "2026-01-01T00:00:00Z" },
+        "payload": payload,
     });
     let message =
         EventMessage::decode_without_context("tenant.acme.aggregate.job.j-1", stored.to_string().as_bytes());

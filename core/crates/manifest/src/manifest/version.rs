@@ -182,6 +182,12 @@ impl StoredApp {
         self.files == other.files && self.variables == other.variables
     }
 
+    /// See [`App::has_name`].
+    #[must_use]
+    pub fn has_name(&self, name: &str) -> bool {
+        has_name(&self.files, name)
+    }
+
     #[must_use]
     pub fn source_files(&self) -> Vec<SourceFile> {
         self.files.iter().map(|(path, text)| SourceFile { path: path.clone(), text: text.clone() }).collect()
@@ -201,7 +207,23 @@ impl StoredApp {
     }
 }
 
+fn has_name(files: &BTreeMap<String, String>, name: &str) -> bool {
+    let is_in_name = |c: char| c.is_alphanumeric() || c == '_';
+    let has_it = |text: &String| {
+        text.match_indices(name).any(|(at, _)| {
+            !text[..at].ends_with(is_in_name) && !text[at + name.len()..].starts_with(is_in_name)
+        })
+    };
+    files.values().any(has_it)
+}
+
 impl App {
+    /// Whether a manifest has this name. Any other key of a stored object may be a value, such as an address.
+    #[must_use]
+    pub fn has_name(&self, name: &str) -> bool {
+        has_name(self.sources.texts(), name)
+    }
+
     /// 0 if it comes from a folder.
     #[must_use]
     pub const fn version(&self) -> u32 {

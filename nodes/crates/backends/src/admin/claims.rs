@@ -17,7 +17,7 @@ use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
 use cloudlysis_io_nats::client::MessageSelector;
-use cloudlysis_io_nats::versions::{Bucket, Claims};
+use cloudlysis_io_nats::versions::{Bucket, Claims, conflict_without_values};
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::random::unique_id;
 use futures_util::{StreamExt, stream};
@@ -149,7 +149,7 @@ async fn claim_next(
     Ok(end.is_some() || messages.len() >= BATCH)
 }
 
-/// Returns why an aggregate has not got its values, if so. The text has no id, because an erasure would not remove it.
+/// Returns why an aggregate has not got its values, if so. The text has no id and no value, because an erasure would not remove it.
 async fn claim(aggregates: &Aggregates, key: AggregateKey) -> Result<Option<String>, AdminError> {
     let problem = match aggregates.claim(key.clone()).await {
         Ok(claimed) => claimed.problem,
@@ -160,7 +160,7 @@ async fn claim(aggregates: &Aggregates, key: AggregateKey) -> Result<Option<Stri
     let AggregateKey { tenant, kind, id } = key;
     Ok(problem.map(|problem| {
         tracing::warn!(tenant_id = %tenant, aggregate = %kind, %id, "an aggregate has not got its unique values: {problem}");
-        format!("{kind}: {problem}")
+        conflict_without_values(&format!("{kind}: {problem}"))
     }))
 }
 

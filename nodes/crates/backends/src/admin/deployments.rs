@@ -124,14 +124,14 @@ impl Deployments {
             .take(limit.unwrap_or(PAGE_MAX).clamp(1, PAGE_MAX))
         {
             page.next = (number > 0).then_some(number);
-            let Some(Version { app, origin }) = self.bucket.version(number).await.map_err(of_bucket)? else {
-                continue;
-            };
+            let Some(version) = self.bucket.version(number).await.map_err(of_bucket)? else { continue };
+            let accepted = version.accepted_without_values();
+            let Version { app, origin } = version;
 
             let has_claims = !app.deployment.unclaimed.is_empty();
             let claims =
                 if has_claims { Some(self.bucket.claims(number).await.map_err(of_bucket)?) } else { None };
-            let Origin { author, at, changes, accepted, rollback_to } = origin;
+            let Origin { author, at, changes, rollback_to, .. } = origin;
             let at = at.rfc3339();
             let active = number == active;
             page.versions.push(ListedVersion {
@@ -441,8 +441,13 @@ impl Deployments {
 
         let continues_claims = plan.unclaimed.is_empty() && !app.deployment.unclaimed.is_empty();
         let accepted = plan.with_severity(Severity::Error).map(|error| error.title.clone()).collect();
-        let origin =
-            Origin { at: Clock::default().now().wall, changes: plan.changes.clone(), accepted, ..origin };
+        let origin = Origin {
+            at: Clock::default().now().wall,
+            changes: plan.changes.clone(),
+            accepted,
+            quotes_no_value: true,
+            ..origin
+        };
         let version = Version { app, origin };
         if !self.bucket.add(&version).await.map_err(of_bucket)? {
             return Ok(false);
@@ -502,6 +507,13 @@ async fn active_at(node: Upstream, after: u32) -> Result<Option<StoredApp>, Unan
     active.ok_or_else(|| Unanswered { why: format!("status {status}"), is_refused: false })
 }
 
+/// The same application, whose sagas quote no value in their errors. A plan shows why a `migrate` fails.
+fn hiding_values(app: &App) -> App {
+    let mut app = app.clone();
+    app.sagas.values_mut().for_each(|saga| Arc::make_mut(saga).names.hides_values = true);
+    app
+}
+
 /// The open work of one partition of a runner.
 #[derive(Clone, Debug)]
 pub struct Work {
@@ -519,7 +531,7 @@ impl Work {
 
     /// The same for a process that may not run the active version yet.
     pub async fn for_change(&self, active: Arc<App>, next: Arc<App>) -> Result<OpenWork, AdminError> {
-        let mut work = self.read(Some(Arc::clone(&next))).await?;
+        let mut work = self.read(Some(Arc::new(hiding_values(&next)))).await?;
 
         for open in work.effects.values_mut() {
             let mut kept =

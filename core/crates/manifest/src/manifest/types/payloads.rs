@@ -20,13 +20,21 @@ struct Readers<'a> {
     misfits: BTreeSet<String>,
 }
 
+type ShowKey<'a> = &'a dyn Fn(&str) -> String;
+
 impl App {
-    /// Why a payload does not fit its event, after its upcast. No message has a value of it.
+    /// Why a payload does not fit its event, after its upcast. No message has a value of it: `shown` hides the keys that may be one.
     #[must_use]
-    pub fn misfits_of_payload(&self, aggregate: &Name, event: &Name, payload: &Value) -> BTreeSet<String> {
+    pub fn misfits_of_payload(
+        &self,
+        aggregate: &Name,
+        event: &Name,
+        payload: &Value,
+        shown: ShowKey<'_>,
+    ) -> BTreeSet<String> {
         let mut readers = self.readers_of(aggregate, event);
         let expected = self.types.of(&Subject::Event(aggregate.clone(), event.clone()));
-        readers.compare(&["event", "payload"], payload, &expected);
+        readers.compare(&["event", "payload"], payload, &expected, shown);
         readers.misfits
     }
 
@@ -131,7 +139,7 @@ impl Readers<'_> {
         self.folds.iter().chain(&self.sagas).any(|reads| is_wanted(reads))
     }
 
-    fn compare(&mut self, path: &[&str], value: &Value, expected: &Type) {
+    fn compare(&mut self, path: &[&str], value: &Value, expected: &Type, shown: ShowKey<'_>) {
         if expected.is_dynamic() || expected.is_never() || !self.any(|reads| reads.touches(path)) {
             return;
         }
@@ -140,13 +148,19 @@ impl Readers<'_> {
             self.misfits
                 .insert(format!("`{}` is {kind}, but the programs expect {expected}", path[1..].join(".")));
         } else if let Some(items) = value.as_array() {
-            items.iter().for_each(|item| self.compare(path, item, &expected.item()));
+            items.iter().for_each(|item| self.compare(path, item, &expected.item(), shown));
         } else if let Some(object) = expected.as_object().filter(|object| !object.is_open) {
-            self.compare_fields(path, value.as_object().unwrap_or(&Map::new()), object);
+            self.compare_fields(path, value.as_object().unwrap_or(&Map::new()), object, shown);
         }
     }
 
-    fn compare_fields(&mut self, path: &[&str], stored: &Map<String, Value>, expected: &Object) {
+    fn compare_fields(
+        &mut self,
+        path: &[&str],
+        stored: &Map<String, Value>,
+        expected: &Object,
+        shown: ShowKey<'_>,
+    ) {
         let is_ignored = |field: &&String| {
             !expected.fields.contains_key(*field)
                 && !self.any(|reads| reads.names(&[path, &[field]].concat()))
@@ -157,9 +171,10 @@ impl Readers<'_> {
             let path = [path, &[field]].concat();
             let name = path[1..].join(".");
             if let Some(value) = stored.get(field) {
-                self.compare(&path, value, of_field);
+                self.compare(&path, value, of_field, shown);
             } else if let Some(ignored) = ignored.filter(|_| self.any(|reads| reads.touches(&path))) {
-                self.misfits.insert(format!("the programs read `{name}`, but they have `{ignored:.64}`"));
+                self.misfits
+                    .insert(format!("the programs read `{name}`, but they have `{}`", shown(ignored)));
             } else if self.folds.iter().any(|reads| reads.requires(&path)) {
                 self.misfits.insert(format!("the programs read `{name}`, which they lack"));
             }
