@@ -131,9 +131,9 @@ test("a member joins, is reviewed by a child saga, and is exported", async ({ pa
     await system.until("acme", "query/members/m-2", "bo");
     let aborts = true;
     const proxy = await system.listen((incoming, response) => {
-      if (!aborts || incoming.headers.accept !== "text/csv")
+      if (!aborts || !incoming.headers.accept?.startsWith("text/csv"))
         return forward(system.url + incoming.url)(incoming, response);
-      response.writeHead(200, { "content-type": "text/csv" }).write("id,email\r\n", () => response.socket?.end());
+      response.writeHead(200, { "content-type": "text/csv" }).end("id,email\r\n");
     });
     await page.goto(`http://${proxy}/console/#/view?tenant=acme&view=members&filter=email=="bo"`);
     const button = page.getByRole("button", { name: "Download as CSV" });

@@ -2,9 +2,10 @@
 //!
 //! The exit code is 0 only if the export is complete, or if the reader has closed the pipe, as `head` does.
 
-use super::request::download_with;
+use super::request::{RequestError, download_with};
 use super::{VerbError, print};
 use crate::cli::NodeArguments;
+use cloudlysis_gateway::gateway::{END_MARK, WITH_END_MARK};
 use reqwest::Method;
 use reqwest::header::ACCEPT;
 use serde_json::json;
@@ -16,8 +17,9 @@ pub(super) async fn run(
     view: &str,
     query: &BTreeMap<&str, String>,
 ) -> Result<(), VerbError> {
+    let accept = format!("text/csv; {WITH_END_MARK}");
     let with_query =
-        |request: reqwest::RequestBuilder| request.header(ACCEPT, "text/csv").body(json!(query).to_string());
+        |request: reqwest::RequestBuilder| request.header(ACCEPT, accept).body(json!(query).to_string());
     let mut download = download_with(node, Method::POST, &["v1", "query", view], with_query).await?;
     if !download.has_type("text/csv") {
         return Err(VerbError::Conflict(
@@ -31,22 +33,29 @@ pub(super) async fn run(
         super::query::warn_of_erased_events();
     }
 
+    // A gateway of an earlier release sends no mark.
+    let mut is_complete = !download.has_type_parameter(WITH_END_MARK) && !download.ends_with_connection();
+
     let is_terminal = io::stdout().is_terminal();
     let mut unprinted = Vec::new();
     while let Some(chunk) = download.chunk().await.map_err(VerbError::IncompleteExport)? {
+        let rows = chunk.strip_suffix(&[END_MARK]).unwrap_or(&chunk);
+        is_complete |= rows.len() < chunk.len();
+
         if is_terminal {
-            unprinted.extend_from_slice(&chunk);
+            unprinted.extend_from_slice(rows);
             print_complete_lines(&mut unprinted);
             continue;
         }
 
-        match io::stdout().write_all(&chunk) {
+        match io::stdout().write_all(rows) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
             Err(source) => return Err(VerbError::System { what: "standard output", source }),
         }
     }
-    io::stdout().flush().map_err(|source| VerbError::System { what: "standard output", source })
+    io::stdout().flush().map_err(|source| VerbError::System { what: "standard output", source })?;
+    if is_complete { Ok(()) } else { Err(VerbError::IncompleteExport(RequestError::Cut)) }
 }
 
 /// A terminal gets the lines without control characters.

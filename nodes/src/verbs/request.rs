@@ -47,6 +47,8 @@ pub enum RequestError {
     NoResponse { url: Address, source: reqwest::Error },
     #[error("the node has stopped sending its response")]
     Stalled,
+    #[error("the response has ended early; a proxy may have cut it")]
+    Cut,
     #[error("{flags}: {detail}")]
     Pem { flags: &'static str, detail: String },
     #[error("--payload is not JSON: {0}")]
@@ -105,9 +107,10 @@ impl RequestError {
             Self::Refused { status: 404, .. } => exit::NOT_FOUND,
             Self::Refused { status: 409, .. } => exit::CONFLICT,
             Self::Refused { status: 401 | 403, .. } => exit::DENIED,
-            Self::NoResponse { .. } | Self::Stalled | Self::Refused { status: 429 | 503 | 504, .. } => {
-                exit::UNAVAILABLE
-            }
+            Self::NoResponse { .. }
+            | Self::Stalled
+            | Self::Cut
+            | Self::Refused { status: 429 | 503 | 504, .. } => exit::UNAVAILABLE,
             Self::Refused { .. } => exit::FAILED,
             Self::Repeatable { source, .. } => source.exit_code(),
         }

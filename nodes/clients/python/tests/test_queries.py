@@ -122,3 +122,9 @@ def test_an_export_that_is_cut_is_an_error(client: Client, proxy: Proxy) -> None
     with pytest.raises(TransportError):
         list(client.export("notes"))
     assert len(proxy.seen("/query")) == 1
+
+    # A proxy can make the early end look like the end.
+    proxy.plan("/query", Response(200, "id,text\r\n", {"content-type": "text/csv; end-mark=ff"}))
+    with pytest.raises(TransportError, match="ended early"):
+        list(client.export("notes"))
+    assert proxy.seen("/query")[0].headers["accept"] == "text/csv; end-mark=ff"

@@ -10,6 +10,9 @@ const TIMEOUT_MS = 30_000;
 const ATTEMPT_MS = 15_000;
 /** The gateway repeats the request for a page of an export for 20 seconds, and sends nothing meanwhile. */
 const DOWNLOAD_SILENCE_MS_MAX = 60_000;
+/** With this parameter of the media type, the gateway sends `END_MARK` after the last row. UTF-8 never has that byte. */
+const WITH_END_MARK = "end-mark=ff";
+const END_MARK = 0xff;
 const TEMPORARY_STATUSES = [429, 502, 503, 504];
 const DETAIL_LENGTH_MAX = 200;
 
@@ -57,24 +60,29 @@ export class Transport {
     const begin = async (msMax: number) => {
       const scope = new Scope(options.signal);
       try {
-        const opened = this.open({ ...request, headers: { accept: type } }, scope.signal);
+        const opened = this.open({ ...request, headers: { accept: `${type}; ${WITH_END_MARK}` } }, scope.signal);
         const { headers, body } = await scope.within(attemptMs(request, msMax), opened);
         if (!headers.get("content-type")?.startsWith(type) || body === null) {
           throw new ConnectionError(`the response is not ${type}`);
         }
-        return { scope, reader: body.getReader() };
+        return { scope, reader: body.getReader(), hasMark: headers.get("content-type")?.includes(WITH_END_MARK) };
       } catch (error) {
         scope.close();
         throw error;
       }
     };
 
-    const { scope, reader } = await this.#repeat(begin, options);
+    const { scope, reader, hasMark } = await this.#repeat(begin, options);
+    // A gateway of an earlier release sends no mark.
+    let isComplete = !hasMark;
     try {
       for (;;) {
         const part = await scope.within(DOWNLOAD_SILENCE_MS_MAX, reader.read());
-        if (part.done) return;
-        yield part.value;
+        if (part.done) break;
+
+        const isLast = part.value.at(-1) === END_MARK;
+        isComplete ||= isLast;
+        yield isLast ? part.value.subarray(0, -1) : part.value;
       }
     } catch (cause) {
       options.signal?.throwIfAborted();
@@ -82,6 +90,7 @@ export class Transport {
     } finally {
       scope.close();
     }
+    if (!isComplete) throw new ConnectionError("the response has ended early; a proxy may have cut it");
   }
 
   /** The end of a call that begins now, on the clock of `performance.now`. */

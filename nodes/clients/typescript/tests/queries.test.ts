@@ -150,4 +150,9 @@ test("an export that is cut is an error", async (context) => {
 
   await assert.rejects(buffer(client.export("notes")), { name: "ConnectionError" });
   assert.equal(proxy.seen("/query").length, 1);
+
+  // A proxy can make the early end look like the end.
+  proxy.plan("/query", { status: 200, headers: { "content-type": "text/csv; end-mark=ff" }, body: "id,text\r\n" });
+  await assert.rejects(buffer(client.export("notes")), { name: "ConnectionError" });
+  assert.equal(proxy.seen("/query")[0]?.headers.accept, "text/csv; end-mark=ff");
 });

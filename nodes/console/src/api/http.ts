@@ -95,9 +95,20 @@ async function send<T>(path: string[], options: Options, body?: string): Promise
   return readJson(response, text, path[1] !== "nodes") as T;
 }
 
+/** With this parameter of the media type, the gateway sends `END_MARK` after the last row. UTF-8 never has that byte. */
+const WITH_END_MARK = "end-mark=ff";
+const END_MARK = 0xff;
+
+/** A proxy can end an export early, and make that look like its end. */
+async function withoutEndMark(csv: Blob): Promise<Blob> {
+  const [last] = new Uint8Array(await csv.slice(-1).arrayBuffer());
+  if (last === END_MARK) return csv.slice(0, -1, "text/csv");
+  throw new ApiError(0, "no_answer", "The export was aborted. No file was saved.");
+}
+
 /** A whole export. It has no timeout, because a large one takes long: the gateway aborts one that fails. */
 export async function getCsv(path: string[], options: Options, signal?: AbortSignal): Promise<Blob> {
-  const headers = await headersOf(options, { accept: "text/csv" });
+  const headers = await headersOf(options, { accept: `text/csv; ${WITH_END_MARK}` });
   let response, body;
   try {
     response = await fetch(address(path, options.query), { headers, signal, cache: "no-store" });
@@ -107,7 +118,7 @@ export async function getCsv(path: string[], options: Options, signal?: AbortSig
     throw new ApiError(0, "no_answer", `${cause}. No file was saved.`);
   }
   if (!response.ok) readJson(response, await body.text(), false);
-  if (body.type.startsWith("text/csv")) return body;
+  if (body.type.startsWith("text/csv")) return withoutEndMark(body);
   throw new ApiError(response.status, "not_csv", "The response is not CSV. No file was saved.");
 }
 

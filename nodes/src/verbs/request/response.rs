@@ -7,7 +7,7 @@ use cloudlysis_process::context::{ACT_AS_HEADER, ROLE_HEADER, WITH_SINKS_HEADER}
 use cloudlysis_process::loopback::is_loopback_host;
 use futures_util::future::BoxFuture;
 use reqwest::header::{CONTENT_TYPE, ETAG};
-use reqwest::{Method, RequestBuilder, StatusCode};
+use reqwest::{Method, RequestBuilder, StatusCode, Version};
 use serde::Deserialize;
 use serde_json::Value;
 use std::time::Duration;
@@ -86,13 +86,23 @@ fn no_response(node: &NodeArguments) -> impl Fn(reqwest::Error) -> RequestError 
     |source| RequestError::NoResponse { url: node.node.clone(), source: source.without_url() }
 }
 
-/// Reads a whole response. A body that is not JSON becomes `null`. A body can contain rows, and so be as deep as they are.
+fn content_type(response: &reqwest::Response) -> &str {
+    response.headers().get(CONTENT_TYPE).and_then(|found| found.to_str().ok()).unwrap_or_default()
+}
+
+/// Reads a whole response. A body of another type than JSON becomes `null`. A body can contain rows, and so be as deep as they are.
 async fn read(node: &NodeArguments, response: reqwest::Response) -> Result<Response, RequestError> {
     let tag = response.headers().get(ETAG).and_then(|tag| tag.to_str().ok());
     let version = tag.and_then(|tag| tag.trim_matches('"').parse().ok());
     let status = response.status();
-    let body = response.bytes().await.map_err(no_response(node))?;
-    Ok(Response { status, version, body: json::decode(&body).unwrap_or(Value::Null) })
+    let must_be_json = status.is_success() && content_type(&response).starts_with("application/json");
+
+    // A proxy can end a body early, and make that look like its end.
+    let body = json::decode(&response.bytes().await.map_err(no_response(node))?);
+    if must_be_json && body.is_err() {
+        return Err(RequestError::Cut);
+    }
+    Ok(Response { status, version, body: body.unwrap_or(Value::Null) })
 }
 
 /// Sends a request to a node. `with` can add a query, a body and headers. Only a missing response is an error.
@@ -141,8 +151,18 @@ pub(in crate::verbs) struct Download<'n> {
 
 impl Download<'_> {
     pub(in crate::verbs) fn has_type(&self, media_type: &str) -> bool {
-        let found = self.response.headers().get(CONTENT_TYPE);
-        found.is_some_and(|found| found.as_bytes().starts_with(media_type.as_bytes()))
+        content_type(&self.response).starts_with(media_type)
+    }
+
+    pub(in crate::verbs) fn has_type_parameter(&self, parameter: &str) -> bool {
+        content_type(&self.response).split(';').any(|part| part.trim() == parameter)
+    }
+
+    /// Whether only the end of the connection ends the body, so that HTTP cannot tell a part from the whole.
+    pub(in crate::verbs) fn ends_with_connection(&self) -> bool {
+        self.response.version() < Version::HTTP_2
+            && !self.has_header("content-length")
+            && !self.has_header("transfer-encoding")
     }
 
     pub(in crate::verbs) fn has_header(&self, name: &str) -> bool {

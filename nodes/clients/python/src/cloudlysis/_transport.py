@@ -23,6 +23,9 @@ ATTEMPT_TIME_MIN = 0.001
 # The gateway repeats the request for a page of an export for 20 seconds, and sends nothing meanwhile.
 DOWNLOAD_SILENCE_MAX = 60.0
 DOWNLOAD_PART_BYTES_MAX = 65_536
+# With this parameter of the media type, the gateway sends `END_MARK` after the last row. UTF-8 never has that byte.
+WITH_END_MARK = "end-mark=ff"
+END_MARK = b"\xff"
 PAUSE_FIRST = 0.1
 PAUSE_MAX = 5.0
 TEMPORARY_STATUSES = (429, 502, 503, 504)
@@ -94,7 +97,7 @@ class Transport:
 
     def download(self, request: Request, media_type: str, timeout: float | None) -> Iterator[bytes]:
         """Yields the body in parts. The request is repeated only until the response begins."""
-        request = replace(request, headers={"accept": media_type})
+        request = replace(request, headers={"accept": f"{media_type}; {WITH_END_MARK}"})
 
         def begin(time_max: float) -> tuple[HTTPResponse, ExitStack]:
             with ExitStack() as stack:
@@ -106,12 +109,17 @@ class Transport:
 
         response, stack = self._repeat(begin, timeout)
         with stack:
+            # A gateway of an earlier release sends no mark.
+            is_complete = WITH_END_MARK not in response.getheader("content-type", "")
             while part := response.read1(DOWNLOAD_PART_BYTES_MAX):
-                yield part
+                is_complete |= part.endswith(END_MARK)
+                yield part.removesuffix(END_MARK)
 
             # `read1` notices only the early end of a chunked body.
             if response.length:
                 raise IncompleteRead(b"", response.length)
+            if not is_complete:
+                raise TransportError("the response has ended early; a proxy may have cut it")
 
     def deadline(self, timeout: float | None) -> float:
         """The end of a call that begins now, on the clock of `time.monotonic`."""

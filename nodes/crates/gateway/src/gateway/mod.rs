@@ -47,6 +47,7 @@ mod signals;
 
 pub use admission::Gateway;
 pub use audit::AuditStream;
+pub use export::{END_MARK, WITH_END_MARK};
 pub use grpc::GRPC_SERVICES;
 
 use cloudlysis_backends::upstream::Upstream;

@@ -155,7 +155,7 @@ fn arguments() -> Value {
 /// The responses of a query for a page. `page` names its schema.
 fn page_responses(page: &str) -> Value {
     let mut responses = responses(page, &["unknown_view", "tenant_not_placed"]);
-    let csv = json!({ "type": "string", "description": "The rows of all pages, if this is the first type in `Accept`." });
+    let csv = json!({ "type": "string", "description": "The rows of all pages, if this is the first type in `Accept`. With `text/csv; end-mark=ff`, the byte 0xFF follows the last row." });
     responses["200"]["content"]["text/csv"] = json!({ "schema": csv });
     responses["500"] = problem("The export as CSV has failed.", ["export_incomplete"]);
     responses

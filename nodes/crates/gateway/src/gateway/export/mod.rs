@@ -8,6 +8,7 @@
 //! - An export holds at most three pages. The next one is read when the connection has taken the one before the last.
 //! - Only a complete export ends its body. After a failure the body is aborted, and the reason is logged.
 //! - HTTP/1.0 cannot abort a body. There the export is [collected](spool) first, and sent with its length.
+//! - A proxy can hide an early end. So a client can ask for [`END_MARK`] after the last row.
 
 mod columns;
 mod spool;
@@ -39,9 +40,14 @@ const SEND_WITHIN: Duration = Duration::from_secs(60);
 const REPEAT_WITHIN: Duration = Duration::from_secs(20);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// The last byte of an export whose `Accept` has [`WITH_END_MARK`]. UTF-8 never has it.
+pub const END_MARK: u8 = 0xff;
+/// A parameter of the media type. The response repeats it, unless its gateway is of an earlier release.
+pub const WITH_END_MARK: &str = "end-mark=ff";
+
 /// The CSV of one page.
 struct Chunk {
-    text: String,
+    bytes: Vec<u8>,
     is_last: bool,
     marks: Marks,
 }
@@ -50,6 +56,16 @@ type Sender = mpsc::Sender<Result<Chunk, Problem>>;
 
 pub(super) fn is_requested(headers: &HeaderMap) -> bool {
     input::prefers(headers, "text/csv")
+}
+
+fn wants_end_mark(headers: &HeaderMap) -> bool {
+    let first = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()?.split(',').next());
+    first.unwrap_or_default().split(';').any(|part| part.trim() == WITH_END_MARK)
+}
+
+fn content_type(headers: &HeaderMap) -> String {
+    let csv = "text/csv; charset=utf-8; header=present";
+    if wants_end_mark(headers) { format!("{csv}; {WITH_END_MARK}") } else { csv.to_owned() }
 }
 
 /// Starts the task of an export, and returns the response that streams its rows.
@@ -68,6 +84,7 @@ pub(super) async fn serve(
 
     let file = HeaderValue::try_from(format!("attachment; filename=\"{}.csv\"", query.view));
     let has_chunks = request.version >= Version::HTTP_11;
+    let content_type = content_type(&request.headers);
     let space = memory::EXPORTS.reservation(incoming.caller());
     let (sender, mut chunks) = mpsc::channel(1);
     task::spawn(async move {
@@ -81,7 +98,7 @@ pub(super) async fn serve(
     let first = chunks.recv().await.unwrap_or_else(|| Err(incomplete("the gateway is stopping")))?;
     let marks = first.marks;
     let headers = [
-        (header::CONTENT_TYPE, "text/csv; charset=utf-8; header=present"),
+        (header::CONTENT_TYPE, content_type.as_str()),
         (header::CACHE_CONTROL, "no-store"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ];
@@ -102,11 +119,11 @@ fn body(first: Chunk, chunks: mpsc::Receiver<Result<Chunk, Problem>>) -> Body {
             return Ok(None);
         }
         match chunks.recv().await {
-            Some(Ok(Chunk { text, is_last, .. })) => Ok(Some((text, (chunks, is_last)))),
+            Some(Ok(Chunk { bytes, is_last, .. })) => Ok(Some((bytes, (chunks, is_last)))),
             Some(Err(_)) | None => Err(io::Error::other("the export is incomplete")),
         }
     });
-    Body::from_stream(stream::iter([Ok(first.text)]).chain(rest))
+    Body::from_stream(stream::iter([Ok(first.bytes)]).chain(rest))
 }
 
 fn incomplete(detail: impl Into<String>) -> Problem {
@@ -166,7 +183,10 @@ async fn send_pages(
     loop {
         columns.append(&page.rows, &mut text)?;
         let is_last = page.next.is_empty();
-        let sent = sender.send_timeout(Ok(Chunk { text, is_last, marks }), SEND_WITHIN).await;
+        let mut bytes = text.into_bytes();
+        bytes.extend((is_last && wants_end_mark(&request.headers)).then_some(END_MARK));
+
+        let sent = sender.send_timeout(Ok(Chunk { bytes, is_last, marks }), SEND_WITHIN).await;
         sent.map_err(|_| incomplete("the client does not read"))?;
         *has_begun = true;
         if is_last {

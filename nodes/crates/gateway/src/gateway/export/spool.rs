@@ -34,14 +34,14 @@ pub(super) async fn collect(
     let mut chunk = first;
 
     loop {
-        let Chunk { text, is_last, .. } = chunk;
-        length += text.len() as u64;
+        let Chunk { bytes, is_last, .. } = chunk;
+        length += bytes.len() as u64;
         if length > BYTES_MAX {
             return Err(incomplete(format!("the export has more than {BYTES_MAX} bytes; {ADVICE}")));
         }
         space.grow_to(length as usize)?;
 
-        file = blocking(move || file.write_all(text.as_bytes()).map(|()| file)).await.map_err(failed)?;
+        file = blocking(move || file.write_all(&bytes).map(|()| file)).await.map_err(failed)?;
         if is_last {
             break;
         }
