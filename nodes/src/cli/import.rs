@@ -10,8 +10,8 @@ const IMPORT: &str = "Import";
 pub struct ImportArguments {
     /// Send one command for each row of a CSV or JSON Lines file: `command AGGREGATE NAME --from FILE`.
     ///
-    /// Rows that were accepted before are recognised, so the same command continues an import. With another --id, they are
-    /// sent again.
+    /// Name the columns that identify a row with --key-column. Rows that were accepted before are recognised, so the same
+    /// command continues an import. With another --id, they are sent again.
     #[arg(help_heading = IMPORT, long, value_name = "FILE", conflicts_with_all = ["name", "payload", "if_version"])]
     pub from: Option<PathBuf>,
     /// Check each row against the schema of the payload, and send nothing.
@@ -23,6 +23,12 @@ pub struct ImportArguments {
     /// Column with the id of the aggregate.
     #[arg(help_heading = IMPORT, long, value_name = "COLUMN", default_value = "id", conflicts_with = "name")]
     pub id_column: String,
+    /// Column that identifies a row among those of its aggregate, such as the number of a booking; can be repeated.
+    ///
+    /// Each key is carried out once, in whichever file it comes. Without key columns, a row that equals one of an earlier file
+    /// is not carried out, and a changed row is a new one.
+    #[arg(help_heading = IMPORT, long = "key-column", value_name = "COLUMN", conflicts_with = "name")]
+    pub key_columns: Vec<String>,
     /// Field of the payload for a column with another name; can be repeated.
     #[arg(help_heading = IMPORT, long = "column", value_name = "COLUMN=FIELD", value_parser = pair, conflicts_with = "name")]
     pub renamed: Vec<(String, String)>,

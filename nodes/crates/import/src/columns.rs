@@ -1,7 +1,7 @@
 //! Finds the field of the payload that each column is for.
 //!
 //! Names match without regard to case, spaces, `_` and `-`. A dot leads into an object: `address.city`. A column without a field
-//! is an error, because it is probably misspelt, and its values would be lost.
+//! is an error, because it is probably misspelt, and its values would be lost. A key column needs no field.
 
 use crate::cells::unprotected;
 use crate::error::FileError;
@@ -18,6 +18,8 @@ pub(crate) struct Columns {
     pub(crate) names: Vec<String>,
     /// The position of the id of the aggregate.
     pub(crate) id: usize,
+    /// The positions of the key columns, in the order of their names.
+    pub(crate) key_columns: Vec<usize>,
     /// The positions of the columns that a file of rejected rows has.
     pub(crate) key: Option<usize>,
     pub(crate) reason: Option<usize>,
@@ -33,11 +35,21 @@ pub(crate) struct Field {
     pub(crate) is_null_if_empty: bool,
 }
 
+/// What counts in the name of a column.
+pub(crate) fn letters(name: &str) -> impl Iterator<Item = char> {
+    let is_ignored = |c: char| c.is_whitespace() || matches!(c, '_' | '-' | '\'' | '\u{feff}');
+    name.chars().filter(move |c| !is_ignored(*c)).flat_map(char::to_lowercase)
+}
+
+/// The names of the key columns, in an order that does not depend on the command line.
+pub(crate) fn sorted_keys(options: &Options) -> Vec<&String> {
+    let mut names = Vec::from_iter(&options.key_columns);
+    names.sort_by(|left, right| letters(left).cmp(letters(right)));
+    names.dedup_by(|left, right| is_same_name(left, right));
+    names
+}
+
 pub(crate) fn is_same_name(left: &str, right: &str) -> bool {
-    fn letters(name: &str) -> impl Iterator<Item = char> {
-        let is_ignored = |c: char| c.is_whitespace() || matches!(c, '_' | '-' | '\'' | '\u{feff}');
-        name.chars().filter(move |c| !is_ignored(*c)).flat_map(char::to_lowercase)
-    }
     letters(left).eq(letters(right))
 }
 
@@ -47,8 +59,11 @@ impl Columns {
         let Record { line, cells: names } = header;
         check_options(names, options)?;
 
+        let key_columns =
+            sorted_keys(options).into_iter().filter_map(|name| position(header, name).transpose());
         let mut columns = Self {
             names: names.clone(),
+            key_columns: key_columns.collect::<Result<_, _>>()?,
             id: position(header, &options.id_column)?.expect("the header was found by this column"),
             key: position(header, KEY_COLUMN)?,
             reason: position(header, REASON_COLUMN)?,
@@ -91,10 +106,32 @@ impl Columns {
 
         let target = renamed.map_or_else(|| unprotected(name), |(_, field)| field.into());
         let Some(field) = resolve(&payload, &target, DEPTH_MAX) else {
+            if self.key_columns.contains(&at) && renamed.is_none() {
+                return Ok(None);
+            }
             let fields = Vec::from_iter(payload.fields()).join(", ");
             return Err(FileError::UnknownColumn { line, column: name.clone(), fields });
         };
         Ok(Some(Field { position: at, kind: kind.or(field.kind), ..field }))
+    }
+
+    /// Whether the command of a row has all of its key.
+    pub(crate) fn is_key_in_command(&self) -> bool {
+        self.key_columns
+            .iter()
+            .all(|at| *at == self.id || self.fields.iter().any(|field| field.position == *at))
+    }
+
+    /// All cells that are not empty, with the names of their columns, and in the order of these.
+    pub(crate) fn as_written(&self, cells: &[String]) -> String {
+        let counts =
+            |(at, cell): &(usize, &String)| !cell.is_empty() && ![self.key, self.reason].contains(&Some(*at));
+        let name = |at: usize| String::from_iter(letters(self.names.get(at).map_or("", String::as_str)));
+
+        let mut named =
+            Vec::from_iter(cells.iter().enumerate().filter(counts).map(|(at, cell)| (name(at), cell)));
+        named.sort_by(|(left, _), (right, _)| left.cmp(right));
+        serde_json::json!(named).to_string()
     }
 
     fn check_overlaps(&self, line: u64) -> Result<(), FileError> {
@@ -127,8 +164,9 @@ fn check_options(names: &[String], options: &Options) -> Result<(), FileError> {
     let renamed = options.renamed.iter().map(|(column, _)| ("--column", column));
     let typed = options.kinds.iter().map(|(column, _)| ("--type", column));
     let ignored = options.ignored.iter().map(|column| ("--ignore-column", column));
+    let keys = options.key_columns.iter().map(|column| ("--key-column", column));
 
-    let mut named = renamed.chain(typed).chain(ignored);
+    let mut named = renamed.chain(typed).chain(ignored).chain(keys);
     match named.find(|(_, column)| !names.iter().any(|name| is_same_name(name, column))) {
         Some((flag, column)) => Err(FileError::NoSuchColumn { flag, column: column.clone() }),
         None => Ok(()),

@@ -55,6 +55,10 @@ pub enum FileError {
     MissingColumn { line: u64, field: String },
     #[error("line {line}, column `{column}`: `{value}` is ambiguous: {question}")]
     Ambiguous { line: u64, column: String, value: String, question: String },
+    #[error(
+        "line {line}: the import that has rejected this row had {had} --key-column: use the options of that import"
+    )]
+    OtherIdentity { line: u64, had: &'static str },
     #[error("the file has changed during the import: repeat the command")]
     Changed,
 }

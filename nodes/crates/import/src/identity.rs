@@ -1,5 +1,9 @@
-//! Derives the command id of a row from its content. An aggregate never forgets the id of an accepted command, so an import
-//! needs no state of its own.
+//! Derives the command id of a row. An aggregate never forgets the id of an accepted command, so an import needs no state of its
+//! own.
+//!
+//! An aggregate remembers a row twice, and carries out no command that matches either. The first is the [`CellsId`]: the row as
+//! it is written, so that no schema and no option makes the same file a new one. The second is the hash of its key columns. If the
+//! import has none, it is the hash of its content:
 //!
 //! | the id depends on | so that |
 //! |---|---|
@@ -15,12 +19,13 @@
 //! Changing this derivation would double the rows of an import that continues after an upgrade. Earlier releases derived it
 //! from the strings as they are written, or from fewer plain forms. So a row also knows its earlier ids.
 
+use crate::error::FileError;
 use crate::hash::hash;
-use crate::key::{Alias, Key, RowId, Tags};
+use crate::key::{Alias, CellsId, Key, RowId, Tags};
+use crate::key_columns::LongKeys;
 use crate::options::Options;
 use crate::plain::{self, Locale};
-use crate::rejects::MAY_BE_SENT;
-use crate::row::{Command, Fields, Reading, Row};
+use crate::row::{Command, Fields, MAY_BE_SENT, Reading, Row};
 use crate::schema::Schema;
 use crate::{canonical, dates, numbers};
 use serde_json::Value;
@@ -37,6 +42,8 @@ rejected rows, or add --as-written";
 
 const IS_COPY: &str =
     "another row has the same key and the same cells: remove one of them, or clear its key if both are meant";
+
+const SAME_KEY: &str = "another row of its aggregate has the same values in the key columns: remove one of them, or correct its key";
 
 /// Who has written the rows of a file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -55,9 +62,12 @@ pub(crate) struct Identities {
     command: String,
     import_id: String,
     tags: Tags,
+    is_keyed: bool,
+    /// `None` if they are meant as they are written.
+    long_keys: Option<LongKeys>,
     /// The rows so far, by each of their identities.
     counts: Counts,
-    /// All rows, and the originals of rejected ones.
+    /// All rows, their key columns, and the originals of rejected ones.
     in_file: Counts,
     pub(crate) origin: Origin,
 }
@@ -71,6 +81,8 @@ impl Identities {
             command: options.command.clone(),
             import_id: options.import_id.clone(),
             tags: Tags { command: tag(&options.command), import: tag(&options.import_id) },
+            is_keyed: !options.key_columns.is_empty(),
+            long_keys: (!options.is_as_written).then(LongKeys::default),
             counts: Counts::new(4 * rows)?,
             in_file: Counts::new(2 * rows)?,
             origin: Origin::User,
@@ -78,20 +90,76 @@ impl Identities {
     }
 
     /// Notes a row before the import begins.
-    pub(crate) fn note(&mut self, row: &Row) -> io::Result<()> {
-        if let Some(original) = self.original_of(row) {
+    pub(crate) fn note(&mut self, row: &Row) -> Result<(), FileError> {
+        let original = self.original_of(row);
+        if row.key_in_file.is_keyed != self.is_keyed && (row.key_in_file.is_keyed || original.is_some()) {
+            let had = if self.is_keyed { "no" } else { "a" };
+            return Err(FileError::OtherIdentity { line: row.line, had });
+        }
+
+        if self.is_keyed {
+            self.long_keys.iter_mut().for_each(|long_keys| long_keys.note(&row.fields.key));
+            self.in_file.add(self.of_key_columns(row))?;
+            self.in_file.add(self.of_row("", row))?;
+            return Ok(());
+        }
+
+        if let Some(original) = original {
             let is_earlier = row.key_in_file.tags.is_none() || row.is_unchecked;
             let origin = if is_earlier { Origin::EarlierRejects } else { Origin::Rejects };
             self.origin = self.origin.max(origin);
             self.in_file.add(in_aggregate(original, row))?;
         }
-        self.in_file.add(self.of_row(&row.key_in_file.id, row)).map(drop)
+        self.in_file.add(self.of_row(&row.key_in_file.id, row))?;
+        Ok(())
     }
 
     /// Gives the next row its command id, its other ids, and its key for the file of rejected rows.
     pub(crate) fn assign(&mut self, row: &mut Row) -> io::Result<()> {
+        if self.is_keyed {
+            self.assign_by_key_columns(row)?;
+        } else {
+            self.assign_by_content(row)?;
+        }
+
+        if let Some(fault) = row.fault.take().filter(|_| row.command.is_ok()) {
+            row.command = Err(fault);
+        }
+        row.fields = Fields::default();
+        Ok(())
+    }
+
+    fn assign_by_key_columns(&mut self, row: &mut Row) -> io::Result<()> {
+        let rejected_as = std::mem::take(&mut row.key_in_file.id);
+
+        // An import without key columns may have sent it.
+        let of_content = self.derive_ids(row)?;
+        row.other_keys.push(of_content.to_string());
+        row.equals = None;
+
+        let own = RowId { identity: self.of_key_columns(row), count: 1 };
+        let cells = CellsId::of(self.count_cells(row)?);
+        row.key = own.to_string();
+        row.cells_key = Some(cells.probe());
+        // Each file of rejected rows makes a new attempt.
+        row.command_id = own.attempt(hash([rejected_as.as_str()]), cells);
+
+        let fingerprint = row.key_in_file.fingerprint.take();
+        let (id, tags) = (row.command_id.clone(), Some(self.tags));
+        row.key_in_file =
+            Key { id, tags, original: Some(own), fingerprint, is_keyed: true, ..Key::default() };
+
+        let rounded = self.long_keys.as_ref().and_then(|long_keys| long_keys.check(&row.fields.key).err());
+        let repeated = (self.in_file.get(own.identity)? > 1).then(|| SAME_KEY.to_owned());
+        let total = (row.may_be_total && rejected_as.is_empty()).then(|| MAY_BE_TOTAL.to_owned());
+        row.fault = row.fault.take().or(rounded).or(repeated).or(total);
+        Ok(())
+    }
+
+    fn assign_by_content(&mut self, row: &mut Row) -> io::Result<()> {
         let original = self.original_of(row);
         let own = self.derive_ids(row)?;
+        let cells = self.count_cells(row)?;
 
         match original {
             Some(_) if row.key_in_file.is_sent => row.command = Err(MAY_BE_SENT.to_owned()),
@@ -101,17 +169,28 @@ impl Identities {
             Some(_) if row.equals.is_some() => row.fault = Some(IS_COPY.to_owned()),
             // One row with this key may have been sent before the user copied it.
             Some(original) => {
-                row.other_keys.extend((own.count == 1).then(|| original.probe()));
-                self.make_original(own, row);
+                if own.count == 1 {
+                    row.other_keys.push(original.probe());
+                    row.other_keys.extend(row.key_in_file.cells.map(CellsId::probe));
+                }
+                self.make_original(own, cells, row);
             }
-            None => self.make_original(own, row),
+            None => self.make_original(own, cells, row),
         }
-
-        if let Some(fault) = row.fault.take().filter(|_| row.command.is_ok()) {
-            row.command = Err(fault);
-        }
-        row.fields = Fields::default();
         Ok(())
+    }
+
+    /// Numbers a row among those that are written in the same way.
+    fn count_cells(&mut self, row: &Row) -> io::Result<RowId> {
+        let identity =
+            self.of_content(&row.key_in_file.id, hash(["cells", "as written", &row.fields.as_written]));
+        Ok(RowId { identity, count: self.counts.add(identity)? })
+    }
+
+    fn of_key_columns(&self, row: &Row) -> u128 {
+        let values = row.fields.key.iter().map(String::as_str);
+        let aggregate = row.command.as_ref().map_or(&row.fields.id, |command| &command.id);
+        self.of_content("", hash(["key", "columns", aggregate].into_iter().chain(values)))
     }
 
     /// Gives a row the ids that follow from its content. Returns the current one.
@@ -132,6 +211,13 @@ impl Identities {
             for other in self.before_spreadsheet(&key, command) {
                 row.other_keys.extend(self.unused_id(other, own.count)?);
             }
+
+            for mut retyped in std::mem::take(&mut row.retyped) {
+                let other = self.of_command(&key, &retyped.applied_to(command), Locale::FIRST);
+                let Some(id) = self.unused_id(other, own.count)? else { continue };
+                retyped.key = id;
+                row.retyped.push(retyped);
+            }
         }
 
         for Reading { command, .. } in std::mem::take(&mut row.other_readings) {
@@ -144,7 +230,12 @@ impl Identities {
     }
 
     /// The row is sent under its own id.
-    fn make_original(&self, own: RowId, row: &mut Row) {
+    fn make_original(&self, own: RowId, as_written: RowId, row: &mut Row) {
+        let cells = CellsId::of(as_written);
+        row.command_id = own.with_cells(cells);
+        row.cells_key = Some(cells.probe());
+        row.first_equal = (own.count > as_written.count).then(|| RowId { count: 1, ..own }.to_string());
+
         let key = &mut row.key_in_file;
         let oldest = match &row.command {
             Ok(command) => self.of_payload(&key.id, command, command.payload.clone()),
@@ -157,6 +248,7 @@ impl Identities {
         key.tags = Some(self.tags);
         key.original = Some(own);
         key.alias = oldest.map(Alias::of);
+        key.cells = Some(cells);
 
         if row.may_be_total && row.command.is_ok() {
             row.command = Err(MAY_BE_TOTAL.to_owned());
@@ -167,12 +259,20 @@ impl Identities {
     fn make_attempt(&self, original: RowId, row: &mut Row) {
         let key = &mut row.key_in_file;
         let in_file = RowId::parse(&key.id).unwrap_or(original);
-        let alias = *key.alias.get_or_insert(Alias::of(in_file));
         row.other_keys.extend((in_file != original).then(|| in_file.probe()));
+        // The original may have been accepted since, under another schema.
+        row.other_keys.extend(key.cells.map(CellsId::probe));
+
+        // An id has room for one alias. That of the first release is needed only if the original had another id there.
+        let alias = match (key.alias, key.cells) {
+            (None, Some(cells)) => cells.to_string(),
+            (Some(_), _) | (None, None) => key.alias.get_or_insert(Alias::of(in_file)).to_string(),
+        };
 
         let attempt =
             original.attempt(hash([key.id.as_str(), &row.fields.id, &row.fields.values.to_string()]), alias);
         row.other_keys.push(std::mem::replace(&mut row.key, attempt.clone()));
+        row.command_id.clone_from(&attempt);
         key.id = attempt;
         key.tags = key.tags.or(Some(self.tags));
     }
@@ -246,7 +346,7 @@ impl Identities {
 
     /// The identity of a row that cannot be read as a command.
     fn of_fields(&self, key: &str, row: &Row) -> u128 {
-        let Fields { id, values } = &row.fields;
+        let Fields { id, values, .. } = &row.fields;
         let mut values = values.clone();
         plain::in_any_locale(&mut values);
         self.of_content(key, hash(["", id, &content(values)]))

@@ -1,7 +1,7 @@
 //! The key of a row in a file of rejected rows. It ties the row to its original, so that only one of them is carried out.
 //!
 //! ```text
-//! [sent-]ID~TAGS[~ORIGINAL[~ALIAS~FINGERPRINT]]
+//! [sent-]ID~TAGS[~ORIGINAL[~ALIAS~FINGERPRINT[~CELLS]]]
 //! ```
 //!
 //! | part | meaning |
@@ -12,6 +12,7 @@
 //! | `ORIGINAL` | the command id of the original row, unless `ID` begins with it |
 //! | `ALIAS` | stands for the original in the first release |
 //! | `FINGERPRINT` | shows whether a spreadsheet has changed a cell. Earlier releases have not written it |
+//! | `CELLS` | the [`CellsId`] of the original, or `keyed` if key columns identify the row. Earlier releases have not written it |
 
 use crate::fingerprint::Fingerprint;
 use crate::hash::hash;
@@ -21,6 +22,9 @@ const ID_DIGITS: usize = 32;
 const SENT: &str = "sent-";
 /// Earlier releases have marked a possible total with this.
 const UNSENT: &str = "unsent-";
+const KEYED: &str = "keyed";
+/// The length of an alias in a command id.
+const ALIAS_BYTES: usize = 10;
 
 /// The command id of a row in an original file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,8 +43,13 @@ impl RowId {
     }
 
     /// The command id of one attempt at this row. It must fit into 64 bytes.
-    pub(crate) fn attempt(self, hash: u128, alias: Alias) -> String {
+    pub(crate) fn attempt(self, hash: u128, alias: impl fmt::Display) -> String {
         format!("{self}-{:05x}-{alias}", hash & 0xf_ffff)
+    }
+
+    /// The command id of the row itself.
+    pub(crate) fn with_cells(self, cells: CellsId) -> String {
+        format!("{self}-0-{cells}")
     }
 
     /// A command id that asks whether an attempt at this row was carried out.
@@ -66,13 +75,42 @@ impl Alias {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 10).map(Self)
+        u64::from_str_radix(text, 16).ok().filter(|_| text.len() == ALIAS_BYTES).map(Self)
     }
 }
 
 impl fmt::Display for Alias {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:010x}", self.0)
+    }
+}
+
+/// A hash of a row as it is written, with 59 bits. No schema and no option changes it. An aggregate remembers it as an alias.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct CellsId([u8; ALIAS_BYTES]);
+
+impl CellsId {
+    pub(crate) fn of(id: RowId) -> Self {
+        const DIGITS: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
+        let base = DIGITS.len() as u128;
+        let hash = hash([id.to_string().as_str()]);
+        Self(std::array::from_fn(|place| DIGITS[(hash / base.pow(place as u32) % base) as usize]))
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let digits: [u8; ALIAS_BYTES] = text.as_bytes().try_into().ok()?;
+        digits.iter().all(u8::is_ascii_alphanumeric).then_some(Self(digits))
+    }
+
+    /// A command id that asks whether these cells were accepted, under any id.
+    pub(crate) fn probe(self) -> String {
+        RowId { identity: 0, count: 0 }.with_cells(self)
+    }
+}
+
+impl fmt::Display for CellsId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&String::from_utf8_lossy(&self.0))
     }
 }
 
@@ -99,6 +137,8 @@ pub(crate) struct Key {
     pub(crate) original: Option<RowId>,
     pub(crate) alias: Option<Alias>,
     pub(crate) fingerprint: Option<Fingerprint>,
+    pub(crate) cells: Option<CellsId>,
+    pub(crate) is_keyed: bool,
 }
 
 impl Key {
@@ -117,6 +157,7 @@ impl Key {
         let original = RowId::parse(parts.next().unwrap_or(id))?;
         let alias = parts.next().and_then(Alias::parse);
         let fingerprint = parts.next().and_then(Fingerprint::parse);
+        let last = parts.next().unwrap_or_default();
 
         let is_sent = text.starts_with(SENT);
         Some(Self {
@@ -126,6 +167,8 @@ impl Key {
             original: Some(original),
             alias,
             fingerprint,
+            cells: CellsId::parse(last),
+            is_keyed: last == KEYED,
         })
     }
 }
@@ -138,16 +181,19 @@ pub(crate) fn has_untied_key(text: &str) -> bool {
 
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { is_sent, id, tags, original, alias, fingerprint } = self;
+        let Self { is_sent, id, tags, original, alias, fingerprint, cells, is_keyed } = self;
         write!(f, "{}{id}", if *is_sent { SENT } else { "" })?;
 
         let Some(Tags { command, import }) = tags else { return Ok(()) };
         write!(f, "~{command:08x}{import:08x}")?;
+
+        let last = if *is_keyed { Some(KEYED.to_owned()) } else { cells.as_ref().map(CellsId::to_string) };
         match original {
-            Some(original) if alias.is_some() || fingerprint.is_some() => {
+            Some(original) if alias.is_some() || fingerprint.is_some() || last.is_some() => {
                 let alias = alias.as_ref().map(Alias::to_string).unwrap_or_default();
                 let fingerprint = fingerprint.as_ref().map(Fingerprint::to_string).unwrap_or_default();
-                write!(f, "~{original}~{alias}~{fingerprint}")
+                write!(f, "~{original}~{alias}~{fingerprint}")?;
+                last.map_or(Ok(()), |last| write!(f, "~{last}"))
             }
             Some(original) if Some(*original) != RowId::parse(id) => write!(f, "~{original}"),
             Some(_) | None => Ok(()),
@@ -163,7 +209,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_text_is_a_key_that_can_be_written_and_read_again(
-            text in "(sent-|unsent-)?(import-[0-9a-f]{1,33}-[0-9]{1,21})?(-[a-f]|ä)?(~[0-9a-fä]{0,17})?(~import-[0-9a-f]{2}-1)?(~[0-9a-f]{9,10})?(~([0-9a-fä]{0,25}[.]){0,2}[0-9]{0,2})?",
+            text in "(sent-|unsent-)?(import-[0-9a-f]{1,33}-[0-9]{1,21})?(-[a-f]|ä)?(~[0-9a-fä]{0,17})?(~import-[0-9a-f]{2}-1)?(~[0-9a-f]{9,10})?(~([0-9a-fä]{0,25}[.]){0,2}[0-9]{0,2})?(~keyed|~[0-9a-zZä]{9,10})?",
         ) {
             let key = Key::parse(&text);
             prop_assert_eq!(Key::parse(&key.to_string()), key);

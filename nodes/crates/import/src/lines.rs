@@ -4,12 +4,12 @@
 
 use crate::canonical;
 use crate::error::FileError;
-use crate::members;
 use crate::options::Options;
 use crate::rejects::split_key;
 use crate::row::{Command, Fields, KEY_COLUMN, REASON_COLUMN, ROW_BYTES_MAX, Row};
 use crate::schema::Schema;
 use crate::text::Text;
+use crate::{columns, key_columns, members};
 use serde_json::{Map, Value};
 use std::io::{Read, Seek};
 
@@ -67,18 +67,51 @@ impl Lines {
 
         let command = fields.and_then(|fields| self.command(fields, &json));
         let fault = members::check(&json).err().map(|twice| format!("the line {twice}"));
-        Ok(Some(Row { fault, ..Row::new(line, &key, command, self.fields(&json), vec![json]) }))
+        let mut row = Row { fault, ..Row::new(line, &key, command, self.fields(&json), Vec::new()) };
+
+        row.has_unsent_key = self.options.key_columns.iter().any(|name| self.is_unsent_key(name));
+        match self.key(&json) {
+            Ok(key) => row.fields.key = key,
+            Err(reason) => row.fault = Some(reason),
+        }
+        Ok(Some(Row { cells: vec![json], ..row }))
+    }
+
+    /// The values in the key columns.
+    fn key(&self, json: &str) -> Result<Vec<String>, String> {
+        if self.options.key_columns.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let object: Value = serde_json::from_str(json).unwrap_or_default();
+        let value = |name: &String| key_columns::of_field(name, object.get(name), &self.options);
+        columns::sorted_keys(&self.options).into_iter().map(value).collect()
+    }
+
+    /// Whether a field is a key column, and neither the id nor a part of the payload.
+    fn is_unsent_key(&self, name: &String) -> bool {
+        let payload = self.schema.payload();
+        let has_field = payload.expects_other_fields() || payload.fields().contains(name.as_str());
+        self.options.key_columns.contains(name)
+            && *name != self.options.id_column
+            && !(has_field && self.counts(name))
     }
 
     /// The fields that count, or the whole line if it is no object.
     fn fields(&self, json: &str) -> Fields {
         let Ok(mut values) = serde_json::from_str::<Map<String, Value>>(json) else {
-            return Fields { id: String::new(), values: json.trim_end().into() };
+            let line = json.trim_end();
+            return Fields { values: line.into(), as_written: line.to_owned(), ..Fields::default() };
         };
+
+        let mut as_written = Value::from(values.clone());
+        as_written[KEY_COLUMN] = Value::Null;
+        as_written[REASON_COLUMN] = Value::Null;
+        as_written.sort_all_objects();
 
         let id = values.remove(&self.options.id_column).unwrap_or_default().to_string();
         values.retain(|name, _| self.counts(name));
-        Fields { id, values: values.into() }
+        Fields { id, values: values.into(), as_written: as_written.to_string(), key: Vec::new() }
     }
 
     fn counts(&self, name: &String) -> bool {
@@ -100,7 +133,9 @@ impl Lines {
             }
         };
 
-        fields.retain(|name, _| self.counts(name) && (self.keeps_id || name != id_column));
+        fields.retain(|name, _| {
+            self.counts(name) && !self.is_unsent_key(name) && (self.keeps_id || name != id_column)
+        });
         let mut payload = fields.into();
         canonical::apply(&mut payload, &self.schema.payload());
         Ok(Command { id, payload })

@@ -72,6 +72,8 @@ pub struct Options {
     pub format: Option<Format>,
     /// The column with the id of the aggregate.
     pub id_column: String,
+    /// The columns that identify a row among those of its aggregate. Without any, its content does.
+    pub key_columns: Vec<String>,
     /// Columns with the fields that they are for.
     pub renamed: Vec<(String, String)>,
     pub ignored: Vec<String>,
@@ -98,6 +100,7 @@ impl Default for Options {
             import_id: String::new(),
             format: None,
             id_column: "id".to_owned(),
+            key_columns: Vec::new(),
             renamed: Vec::new(),
             ignored: Vec::new(),
             kinds: Vec::new(),

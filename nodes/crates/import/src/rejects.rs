@@ -11,10 +11,6 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-/// The reason for a row that is [marked as sent](Row::mark_as_sent).
-pub const MAY_BE_SENT: &str = "command_id_reused: this row may have been sent before in another form: corrected in a file of rejected \
-rows, or in another notation, such as 007 for 7; if the events of its aggregate lack it, import it alone with a new --id";
-
 pub struct Rejects(Layout);
 
 enum Layout {

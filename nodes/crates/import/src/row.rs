@@ -10,6 +10,13 @@ pub(crate) const REASON_COLUMN: &str = "import_reason";
 /// The column that a file of rejected rows has for the [`Key`].
 pub(crate) const KEY_COLUMN: &str = "import_key";
 
+/// The reason for a row that is [marked as sent](Row::mark_as_sent).
+pub(crate) const MAY_BE_SENT: &str = "command_id_reused: this row may have been sent before in another form: corrected in a file of rejected \
+rows, or in another notation, such as 007 for 7; if the events of its aggregate lack it, import it alone with a new --id";
+/// The same for a row with key columns.
+const KEY_MAY_BE_SENT: &str = "command_id_reused: an earlier import has sent this key with other values, or an equal row \
+without --key-column; if the events of its aggregate lack this row, import it alone with a new --id";
+
 #[derive(Clone, PartialEq, Debug)]
 pub struct Command {
     /// The id of the aggregate.
@@ -24,19 +31,53 @@ pub struct Reading {
     pub command: Command,
 }
 
+/// The values that a payload had instead of its own.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Retyped {
+    /// The id that its command had.
+    pub key: String,
+    /// By the paths of their fields.
+    pub(crate) values: Vec<(Vec<String>, Value)>,
+}
+
+impl Retyped {
+    #[must_use]
+    pub fn applied_to(&self, command: &Command) -> Command {
+        let mut command = command.clone();
+        for (path, value) in &self.values {
+            *path.iter().fold(&mut command.payload, |object, name| &mut object[name]) = value.clone();
+        }
+        command
+    }
+}
+
 /// The cells of a row that count, also if they cannot be read as a command.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Fields {
     pub(crate) id: String,
     pub(crate) values: Value,
+    /// All of the row, also what the import ignores.
+    pub(crate) as_written: String,
+    /// The values of the key columns. It is empty if one cannot be read.
+    pub(crate) key: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct Row {
     /// The line on which it begins.
     pub line: u64,
-    /// The id of its command. It is the same each time that the file is read.
+    /// The id under which its aggregate remembers it. It is the same each time that the file is read.
     pub key: String,
+    /// The id of its command: `key`, with an alias that stands for its cells.
+    pub command_id: String,
+    /// An id that asks whether a row with these very cells was accepted. A correction has none.
+    pub cells_key: Option<String>,
+    /// The id of the first row of its group in `equals`, if it follows one with other cells.
+    pub first_equal: Option<String>,
+    /// It has a key column that is not in its command. So an equal command may be that of another row.
+    pub has_unsent_key: bool,
+    /// What an earlier release may have sent for the same cells, under another schema.
+    pub retyped: Vec<Retyped>,
     /// The error is the reason for which the row is rejected.
     pub command: Result<Command, String>,
     /// What an earlier import may have sent for the same cells, if it has concluded another notation from other rows.
@@ -73,6 +114,11 @@ impl Row {
         Self {
             line,
             key: String::new(),
+            command_id: String::new(),
+            cells_key: None,
+            first_equal: None,
+            has_unsent_key: false,
+            retyped: Vec::new(),
             fields,
             settled: Vec::new(),
             command,
@@ -87,9 +133,15 @@ impl Row {
         }
     }
 
-    /// Records that it may have been carried out in another form. Its file of rejected rows then does not send it.
-    pub const fn mark_as_sent(&mut self) {
+    /// Records that it may have been carried out in another form. Returns the reason for its rejection.
+    ///
+    /// Its file of rejected rows then does not send it, unless key columns identify it.
+    pub const fn mark_as_sent(&mut self) -> &'static str {
+        if self.key_in_file.is_keyed {
+            return KEY_MAY_BE_SENT;
+        }
         self.key_in_file.is_sent = true;
+        MAY_BE_SENT
     }
 
     /// About its size in the file.

@@ -9,14 +9,14 @@ use crate::error::FileError;
 use crate::evidence::{self, Findings, Group};
 use crate::fingerprint::{Fingerprint, Role, Suspicion};
 use crate::header::{self, Header, OtherHeaders};
-use crate::members;
 use crate::options::{Kind, Options};
 use crate::records::{Record, Records};
-use crate::row::{Command, Fields, Reading, Row};
+use crate::row::{Command, Fields, Reading, Retyped, Row};
 use crate::schema::Schema;
 use crate::text::Text;
 use crate::totals::{Likeness, Totals};
 use crate::values::{CellError, Converter, Notation};
+use crate::{key_columns, members, retyped};
 use jiff::tz::TimeZone;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -230,9 +230,12 @@ impl Table {
         let command = self.command(&record, &self.concluded);
         let other_readings =
             command.as_ref().map(|command| self.other_readings(&record, command)).unwrap_or_default();
+        let retyped = command.as_ref().map(|command| self.retyped(&record, command)).unwrap_or_default();
 
         let mut row = Row {
             other_readings,
+            retyped,
+            has_unsent_key: !self.columns.is_key_in_command(),
             may_be_total: self.suspect_lines.contains(&record.line),
             settled: self.settled_cells(&record),
             ..Row::new(record.line, &key, command, self.fields(&record.cells), Vec::new())
@@ -242,7 +245,35 @@ impl Table {
         let fingerprint = row.key_in_file.fingerprint.get_or_insert_default();
         let corrections = self.check_corrections(&record.cells, &row.settled, fingerprint);
         row.fault = corrections.and_then(|()| self.check_members(&record.cells)).err();
+
+        match self.key(&record.cells) {
+            Ok(key) => row.fields.key = key,
+            Err(reason) => row.fault = Some(reason),
+        }
         Row { cells: record.cells, ..row }
+    }
+
+    /// The values in the key columns.
+    fn key(&self, cells: &[String]) -> Result<Vec<String>, String> {
+        let value = |at: &usize| {
+            let column = &self.columns.names[*at];
+            let cell = cells.get(*at).filter(|cell| !cell.is_empty());
+            let cell = cell.ok_or_else(|| format!("the key column `{column}` is empty"))?;
+
+            let text = self.converter(*at, Notation::default()).string(cell);
+            text.and_then(|text| key_columns::of_cell(&text, &self.options))
+                .map_err(|error| reason(column, cell, error))
+        };
+        self.columns.key_columns.iter().map(value).collect()
+    }
+
+    fn retyped(&self, record: &Record, own: &Command) -> Vec<Retyped> {
+        let fields = &self.columns.fields;
+        retyped::of(fields, &own.payload, |index, kind| {
+            let cell = Some(&record.cells[fields[index].position]).filter(|cell| !cell.is_empty())?;
+            let notation = self.notation(index, cell, &self.concluded);
+            self.converter(fields[index].position, notation).value(cell, Some(kind)).ok()
+        })
     }
 
     /// Compares the cells of a row with those that it had when it was rejected, and records them for its next rejection.
@@ -278,7 +309,7 @@ impl Table {
 
     fn role(&self, position: usize, cell: &str) -> Role {
         let converter = self.converter(position, Notation::default());
-        if position == self.columns.id {
+        if position == self.columns.id || self.columns.key_columns.contains(&position) {
             return if converter.id(cell).is_ok() { Role::String } else { Role::Unreadable };
         }
 
@@ -316,7 +347,12 @@ impl Table {
 
         let unnamed = (0..cells.len()).filter(|at| names.get(*at).is_none_or(String::is_empty));
         values.insert(String::new(), json!(Vec::from_iter(unnamed.filter_map(cell))));
-        Fields { id: cell(*id).cloned().unwrap_or_default(), values: values.into() }
+        Fields {
+            id: cell(*id).cloned().unwrap_or_default(),
+            values: values.into(),
+            as_written: self.columns.as_written(cells),
+            key: Vec::new(),
+        }
     }
 
     /// A file of rejected rows lacks the rows that have shown a notation. So it gets the ambiguous cells in a certain one.
@@ -435,11 +471,7 @@ impl Table {
             return Ok(None);
         }
         let field = &self.columns.fields[index];
-        let shown = notations.get(&(index, evidence::group(cell, field.kind))).copied().unwrap_or_default();
-        let notation = Notation {
-            mark: self.options.decimal_mark.or(shown.mark),
-            order: self.options.date_order.or(shown.order),
-        };
+        let notation = self.notation(index, cell, notations);
 
         let mut value = self.converter(field.position, notation).value(cell, field.kind)?;
         if field.kind == Some(Kind::Json) {
@@ -447,6 +479,15 @@ impl Table {
             canonical::apply(&mut value, &schema);
         }
         Ok(Some(value))
+    }
+
+    fn notation(&self, index: usize, cell: &str, notations: &Notations) -> Notation {
+        let group = evidence::group(cell, self.columns.fields[index].kind);
+        let shown = notations.get(&(index, group)).copied().unwrap_or_default();
+        Notation {
+            mark: self.options.decimal_mark.or(shown.mark),
+            order: self.options.date_order.or(shown.order),
+        }
     }
 
     fn converter(&self, position: usize, notation: Notation) -> Converter<'_> {

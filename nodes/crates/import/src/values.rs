@@ -128,7 +128,7 @@ impl Converter<'_> {
         Ok(id)
     }
 
-    fn string(&self, cell: &str) -> Result<String, CellError> {
+    pub(crate) fn string(&self, cell: &str) -> Result<String, CellError> {
         if !self.options.is_as_written && is_formula_error(cell) {
             return Err(invalid("is the error of a formula: correct it, or add --as-written"));
         }

@@ -57,11 +57,11 @@ pub enum ImportError {
     Stopped { line: u64, source: RequestError },
     #[error(
         "line {line}: an earlier import has booked the same cells with another meaning, so the import has stopped: name the \
-notation of that import with --decimal-mark or --date-order, or remove the row; with the other notation, it is a new row"
+notation of that import with --decimal-mark or --date-order, or remove the row"
     )]
     OtherReading { line: u64 },
     #[error(
-        "the installation has an earlier release, which could carry out both a rejected row and its original: replace its nodes, \
+        "the installation has an earlier release, which could carry out a row twice: replace its nodes, \
 and then import the file"
     )]
     EarlierRelease,
@@ -122,12 +122,8 @@ impl<'a> Source<'a> {
     }
 
     /// Refuses rejected rows that could be carried out beside their originals.
-    fn check_origin(&self, description: &Value, options: &Options) -> Result<(), ImportError> {
-        let origin = self.import.origin();
-        if origin != Origin::User && description["info"][IMPORT_ATTEMPTS] != true {
-            return Err(ImportError::EarlierRelease);
-        }
-        if origin == Origin::EarlierRejects && !options.trusts_corrections {
+    fn check_origin(&self, options: &Options) -> Result<(), ImportError> {
+        if self.import.origin() == Origin::EarlierRejects && !options.trusts_corrections {
             return Err(ImportError::EarlierRejects(self.path.to_owned()));
         }
         Ok(())
@@ -163,7 +159,10 @@ pub(super) async fn run(arguments: CommandArguments) -> Result<(), VerbError> {
     let description = description(&node).await?;
     let schema = schema(&description, &aggregate, &command)?;
     let mut source = Source::open(path, &schema, &options)?;
-    source.check_origin(&description, &options)?;
+    source.check_origin(&options)?;
+    if !arguments.dry_run && description["info"][IMPORT_ATTEMPTS] != true {
+        return Err(ImportError::EarlierRelease.into());
+    }
 
     let mut report = Report::begin(&source.import, path, &arguments)?;
     source.import.notes().iter().for_each(|note| progress(note));
@@ -171,8 +170,7 @@ pub(super) async fn run(arguments: CommandArguments) -> Result<(), VerbError> {
     let result = if arguments.dry_run {
         check_rows(&mut source, schema, &mut report)
     } else {
-        let target =
-            Target { node: &node, aggregate: &aggregate, command: &command, renumbered: Default::default() };
+        let target = Target::new(&node, &aggregate, &command);
         tokio::select! {
             result = send_rows(&mut source, &target, arguments.concurrency.into(), &mut report) => result,
             Ok(()) = tokio::signal::ctrl_c() => Err(ImportError::Interrupted),
@@ -187,6 +185,7 @@ fn options(arguments: &ImportArguments, path: &Path, command: &str, import_id: O
         import_id: import_id.unwrap_or_default(),
         format: Format::of_path(path),
         id_column: arguments.id_column.clone(),
+        key_columns: arguments.key_columns.clone(),
         renamed: arguments.renamed.clone(),
         ignored: arguments.ignored.clone(),
         kinds: arguments.kinds.clone(),

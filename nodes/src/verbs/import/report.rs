@@ -8,7 +8,7 @@ use super::submit::Outcome;
 use crate::cli::ImportArguments;
 use crate::verbs::checksum::sha256;
 use crate::verbs::{print, progress};
-use cloudlysis_import::{Import, MAY_BE_SENT, Rejects, Row};
+use cloudlysis_import::{Import, Rejects, Row};
 use serde::Serialize;
 use serde_json::json;
 use std::ffi::OsString;
@@ -30,6 +30,8 @@ struct Counts {
     rows: u64,
     accepted: u64,
     accepted_before: u64,
+    /// They are among those that were accepted before.
+    accepted_with_other_values: u64,
     valid: u64,
     rejected: u64,
 }
@@ -43,6 +45,7 @@ impl Counts {
 pub(super) struct Report {
     counts: Counts,
     is_dry_run: bool,
+    is_keyed: bool,
     rejects: Option<RejectsFile>,
     is_terminal: bool,
     started: Instant,
@@ -66,6 +69,7 @@ impl Report {
         Ok(Self {
             counts: Counts { rows: import.rows(), ..Counts::default() },
             is_dry_run: arguments.dry_run,
+            is_keyed: !arguments.key_columns.is_empty(),
             rejects: path.map(|path| RejectsFile::begin(path, input, import.rejects())).transpose()?,
             is_terminal: io::stderr().is_terminal(),
             started: Instant::now(),
@@ -77,11 +81,15 @@ impl Report {
         match outcome {
             Outcome::Accepted => self.counts.accepted += 1,
             Outcome::AcceptedBefore => self.counts.accepted_before += 1,
+            Outcome::AcceptedWithOtherValues => {
+                self.counts.accepted_before += 1;
+                self.counts.accepted_with_other_values += 1;
+            }
             Outcome::Valid => self.counts.valid += 1,
             Outcome::Rejected(reason) => self.reject(&row, &reason)?,
             Outcome::SentInOtherForm => {
-                row.mark_as_sent();
-                self.reject(&row, MAY_BE_SENT)?;
+                let reason = row.mark_as_sent();
+                self.reject(&row, reason)?;
             }
         }
 
@@ -150,7 +158,8 @@ impl Report {
     }
 
     fn summary(&self) -> String {
-        let Counts { rows, accepted, accepted_before, valid, rejected } = self.counts;
+        let Counts { rows, accepted, accepted_before, accepted_with_other_values, valid, rejected } =
+            self.counts;
         if self.is_dry_run {
             return format!("{rows} rows: {valid} valid, {rejected} rejected; nothing was sent");
         }
@@ -161,8 +170,15 @@ impl Report {
         if self.counts.done() < rows {
             text.push_str(&format!(", {} left", rows - self.counts.done()));
         }
-        if accepted_before > 0 {
-            text.push_str("\nrows that were accepted before are not repeated; with a new --id, all rows are new commands");
+        if accepted_with_other_values > 0 {
+            text.push_str(&format!(
+                "\n{accepted_with_other_values} row(s) were accepted with another schema, other options or a correction, and keep those values"
+            ));
+        }
+        if accepted_before > 0 && self.is_keyed {
+            text.push_str("\nrows that were accepted before are not repeated");
+        } else if accepted_before > 0 {
+            text.push_str("\nrows that equal accepted ones are not repeated; if they are new, tell them apart with --key-column, or add a new --id");
         }
         text
     }

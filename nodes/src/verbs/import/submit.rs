@@ -7,7 +7,7 @@ use super::ImportError;
 use crate::cli::NodeArguments;
 use crate::verbs::request::{RequestError, Response, exchange};
 use cloudlysis_core::program::payload::FieldError;
-use cloudlysis_import::{Command, Row};
+use cloudlysis_import::{Command, Reading, Row};
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::json;
@@ -21,12 +21,16 @@ const REPEAT_WITHIN: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 /// The timeout of one attempt: longer than the default deadline of a gateway, so that its response arrives.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(35);
+/// An import stops looking for rows with other types if it finds none among this many. Each type of a row costs a request.
+const RETYPED_ROWS_MAX: u64 = 1_000;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Outcome {
     Accepted,
     /// An earlier import has sent the row.
     AcceptedBefore,
+    /// An earlier import has sent the same cells, with another schema, other options or a correction.
+    AcceptedWithOtherValues,
     /// In a dry run: the row matches the schema.
     Valid,
     Rejected(String),
@@ -43,76 +47,135 @@ impl Outcome {
 
 /// Where the commands go.
 pub(super) struct Target<'a> {
-    pub(super) node: &'a NodeArguments,
-    pub(super) aggregate: &'a str,
-    pub(super) command: &'a str,
+    node: &'a NodeArguments,
+    aggregate: &'a str,
+    command: &'a str,
+    found: Mutex<Found>,
+}
+
+/// What the rows so far have shown about earlier imports.
+#[derive(Default)]
+struct Found {
     /// Groups of equal rows that an earlier import has numbered differently. A new id may repeat one of their rows.
-    pub(super) renumbered: Mutex<BTreeSet<u128>>,
+    renumbered: BTreeSet<u128>,
+    /// The rows that were not sent with other types.
+    never_retyped: u64,
+    has_retyped: bool,
 }
 
 impl<'a> Target<'a> {
+    pub(super) fn new(node: &'a NodeArguments, aggregate: &'a str, command: &'a str) -> Self {
+        Self { node, aggregate, command, found: Mutex::default() }
+    }
+
     /// The future does not borrow the row.
     pub(super) fn submit<'t>(
         &'t self,
         row: &Row,
         command: &Command,
     ) -> impl Future<Output = Result<Outcome, ImportError>> + use<'t, 'a> {
-        let Row { line, equals, .. } = *row;
-        let id = command.id.clone();
-        let body_of = |command: &Command, key: &str| {
-            json!({ "command": self.command, "payload": command.payload, "command_id": key }).to_string()
-        };
-        let body = body_of(command, &row.key);
-        let others =
-            Vec::from_iter(row.other_readings.iter().map(|other| body_of(&other.command, &other.key)));
-        let with_other_keys = Vec::from_iter(row.other_keys.iter().map(|key| body_of(command, key)));
-
+        let (row, command) = (row.clone(), command.clone());
         async move {
-            let stopped = |source| ImportError::Stopped { line, source };
-            for other in others {
-                if self.earlier_outcome(&id, &other).await.map_err(stopped)? == Some(Outcome::AcceptedBefore)
+            let stopped = |source| ImportError::Stopped { line: row.line, source };
+            for Reading { key, command } in &row.other_readings {
+                if self.earlier_outcome(command, key).await.map_err(stopped)? == Some(Outcome::AcceptedBefore)
                 {
-                    return Err(ImportError::OtherReading { line });
+                    return Err(ImportError::OtherReading { line: row.line });
                 }
             }
-            self.send_once(&id, &body, &with_other_keys, equals).await.map_err(stopped)
+            self.send_once(&row, &command).await.map_err(stopped)
         }
     }
 
     /// Sends a command, unless an earlier import may have sent it with another id.
-    async fn send_once(
+    async fn send_once(&self, row: &Row, command: &Command) -> Result<Outcome, RequestError> {
+        let outcome = match self.outcome_under_other_id(row, command).await? {
+            Some(earlier) => {
+                let earlier = if row.has_unsent_key { Outcome::SentInOtherForm } else { earlier };
+                let own = self.earlier_outcome(command, &row.command_id).await?;
+                own.filter(|own| *own == Outcome::AcceptedBefore).unwrap_or(earlier)
+            }
+            None => self.send_row(row, command).await?,
+        };
+
+        let (Outcome::SentInOtherForm, Some(cells_key)) = (&outcome, &row.cells_key) else {
+            return Ok(outcome);
+        };
+        Ok(match self.earlier_outcome(command, cells_key).await? {
+            Some(Outcome::SentInOtherForm) => Outcome::AcceptedWithOtherValues,
+            of_cells => of_cells.unwrap_or(outcome),
+        })
+    }
+
+    async fn outcome_under_other_id(
         &self,
-        id: &str,
-        body: &str,
-        with_other_keys: &[String],
-        group: Option<u128>,
-    ) -> Result<Outcome, RequestError> {
-        let is_renumbered = group.is_some_and(|group| self.renumbered().contains(&group));
-        let mut earlier = is_renumbered.then_some(Outcome::SentInOtherForm);
-        for other in with_other_keys {
-            if let Some(outcome) = self.earlier_outcome(id, other).await? {
-                earlier = Some(outcome);
-                break;
+        row: &Row,
+        command: &Command,
+    ) -> Result<Option<Outcome>, RequestError> {
+        let is_renumbered = row.equals.is_some_and(|group| self.found().renumbered.contains(&group));
+        for key in &row.other_keys {
+            if let Some(outcome) = self.earlier_outcome(command, key).await? {
+                self.found().renumbered.extend(row.equals);
+                return Ok(Some(outcome));
             }
         }
 
-        if let Some(earlier) = earlier {
-            self.renumbered().extend(group);
-            let own = self.earlier_outcome(id, body).await?;
-            return Ok(own.filter(|own| *own == Outcome::AcceptedBefore).unwrap_or(earlier));
+        if is_renumbered {
+            return Ok(Some(Outcome::SentInOtherForm));
+        }
+        self.outcome_with_other_types(row, command).await
+    }
+
+    async fn outcome_with_other_types(
+        &self,
+        row: &Row,
+        command: &Command,
+    ) -> Result<Option<Outcome>, RequestError> {
+        let Found { never_retyped, has_retyped, .. } = *self.found();
+        if never_retyped >= RETYPED_ROWS_MAX && !has_retyped {
+            return Ok(None);
         }
 
-        let (response, is_repeated) = self.repeat(id, body, &[]).await?;
+        for retyped in &row.retyped {
+            let Some(outcome) = self.earlier_outcome(&retyped.applied_to(command), &retyped.key).await?
+            else {
+                continue;
+            };
+            self.found().has_retyped = true;
+            return Ok(Some(if outcome == Outcome::AcceptedBefore {
+                Outcome::AcceptedWithOtherValues
+            } else {
+                outcome
+            }));
+        }
+        self.found().never_retyped += 1;
+        Ok(None)
+    }
+
+    async fn send_row(&self, row: &Row, command: &Command) -> Result<Outcome, RequestError> {
+        let outcome = self.send(command, &row.command_id).await?;
+
+        // Equal rows count by their number. If their order has changed, an earlier row has been matched with the cells of this one.
+        if let (Outcome::AcceptedBefore, Some(first)) = (&outcome, &row.first_equal)
+            && self.earlier_outcome(command, first).await? == Some(Outcome::AcceptedBefore)
+        {
+            return self.send(command, &row.key).await;
+        }
+        Ok(outcome)
+    }
+
+    async fn send(&self, command: &Command, key: &str) -> Result<Outcome, RequestError> {
+        let (response, is_repeated) = self.repeat(command, key, &[]).await?;
         outcome(&response, is_repeated)
     }
 
-    fn renumbered(&self) -> MutexGuard<'_, BTreeSet<u128>> {
-        self.renumbered.lock().unwrap_or_else(PoisonError::into_inner)
+    fn found(&self) -> MutexGuard<'_, Found> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Asks whether the id of a command was used before. Its conditions exclude each other, so it is not carried out now.
-    async fn earlier_outcome(&self, id: &str, body: &str) -> Result<Option<Outcome>, RequestError> {
-        let (response, _) = self.repeat(id, body, &[("if-match", "*"), ("if-none-match", "*")]).await?;
+    async fn earlier_outcome(&self, command: &Command, key: &str) -> Result<Option<Outcome>, RequestError> {
+        let (response, _) = self.repeat(command, key, &[("if-match", "*"), ("if-none-match", "*")]).await?;
         match response.status.as_u16() {
             200 => Ok((response.body["duplicate"] == true).then_some(Outcome::AcceptedBefore)),
             422 if response.body["code"] == "command_id_reused" => Ok(Some(Outcome::SentInOtherForm)),
@@ -124,11 +187,14 @@ impl<'a> Target<'a> {
     /// Returns the last response, and whether an earlier attempt may have been carried out.
     async fn repeat(
         &self,
-        id: &str,
-        body: &str,
+        command: &Command,
+        key: &str,
         headers: &[(&str, &str)],
     ) -> Result<(Response, bool), RequestError> {
-        let path = ["v1", "commands", self.aggregate, id];
+        let path = ["v1", "commands", self.aggregate, &command.id];
+        let body =
+            json!({ "command": self.command, "payload": command.payload, "command_id": key }).to_string();
+
         let mut started = Instant::now();
         let mut is_repeated = false;
         loop {
@@ -136,7 +202,7 @@ impl<'a> Target<'a> {
                 let request = headers
                     .iter()
                     .fold(request, |request, (name, value)| request.header(*name, value.as_bytes()));
-                request.timeout(RESPONSE_WITHIN).body(body.to_owned())
+                request.timeout(RESPONSE_WITHIN).body(body.clone())
             };
             let result = exchange(self.node, Method::POST, &path, with_body).await;
 
@@ -144,7 +210,7 @@ impl<'a> Target<'a> {
                 Ok(response) if matches!(response.status.as_u16(), 408 | 429 | 502..=504) => {
                     Some(response.body["retry_after_ms"].as_u64().map_or(PAUSE, Duration::from_millis))
                 }
-                Err(RequestError::NoResponse { .. }) => Some(PAUSE),
+                Err(RequestError::NoResponse { .. } | RequestError::Cut) => Some(PAUSE),
                 Ok(_) | Err(_) => None,
             };
             if result.as_ref().is_ok_and(|response| response.body["code"] == "rate_limited") {

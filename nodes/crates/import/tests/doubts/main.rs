@@ -1,5 +1,6 @@
 //! Rows that could be doubled, dropped or misread without an error.
 
+mod identity;
 mod rejected;
 
 use cloudlysis_import::{
