@@ -1,9 +1,11 @@
 //! `plan`, `deploy` and `rollback` with real processes.
 
 mod folders;
+mod quotes;
 mod rebuild;
 
 pub(crate) use folders::one_of_three_machines_takes_no_folder_back;
+pub(crate) use quotes::no_plan_and_no_version_keeps_a_stored_value;
 
 use crate::backup::expect;
 use crate::failover::{IN_STREAM, stop};
@@ -64,6 +66,18 @@ pub(crate) async fn says(world: &World, node: &Node, words: &[&str], code: i32, 
     let (ended, out) = node.run(world, words[0], &words[1..]).await;
     assert!(ended == Some(code) && out.contains(expected), "{words:?} ends with {ended:?}: {out}");
     out
+}
+
+/// Deploys a folder, and accepts all errors of its plan. Returns all that `plan` and `deploy` have printed.
+pub(crate) async fn deploy_accepting(world: &World, node: &Node, folder: &str) -> String {
+    let (_, planned) = node.run(world, "plan", &[folder, "--json"]).await;
+    let plan: Value = planned.lines().find_map(|line| line.parse().ok()).expect(&planned);
+
+    let errors =
+        plan["findings"].as_array().into_iter().flatten().filter(|found| found["severity"] == "error");
+    let accepted = errors.flat_map(|error| ["--accept", error["id"].as_str().expect("an id")]);
+    let words = Vec::from_iter(["deploy", folder].into_iter().chain(accepted));
+    planned + &says(world, node, &words, 0, "is active").await
 }
 
 async fn shows(world: &World, node: &Node, words: &[&str], expected: &str) {

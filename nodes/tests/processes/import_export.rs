@@ -1,5 +1,14 @@
 //! `command --from`, and views as CSV.
 
+mod cut;
+mod identity;
+
+pub(crate) use cut::a_cut_export_fails_in_each_format_and_a_whole_one_does_not;
+pub(crate) use identity::{
+    a_file_is_not_booked_again_after_a_change_of_the_schema,
+    each_key_is_booked_once_and_no_row_is_dropped_silently,
+};
+
 use crate::world::{Node, World, cloudlysis};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::process::{Process, Signal};
@@ -52,7 +61,10 @@ struct Bank {
 
 impl Bank {
     async fn start() -> Self {
-        let world = World::without_broker();
+        Self::start_in(World::without_broker()).await
+    }
+
+    async fn start_in(world: World) -> Self {
         let app = world
             .application_with(&[("aggregates/account.yaml", ACCOUNT), ("projections/entries.yaml", ENTRIES)]);
         Self { node: world.dev_of(&app, "data").await, world }
@@ -168,8 +180,8 @@ async fn rejected_rows_are_corrected_and_imported() {
 
     // The original knows what became of its rows.
     let (_, summary, log) = bank.import(&file, &[]).await;
-    assert_eq!(counts(&summary), [0, 2, 2], "{log}");
-    assert!(log.contains("line 5: command_id_reused"), "{log}");
+    assert_eq!(counts(&summary), [0, 3, 1], "{log}");
+    assert_eq!(summary["accepted_with_other_values"], 1, "{log}");
 
     let ambiguous = bank.write("june.csv", "id;amount\nd;1\nd;1,234\n");
     for (extra, message) in [

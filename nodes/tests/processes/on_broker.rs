@@ -14,6 +14,14 @@ macro_rules! tests_with_broker {
 }
 
 tests_with_broker!(
+    #[ignore = "slow: runs many commands"]
+    deployments::no_plan_and_no_version_keeps_a_stored_value,
+    #[ignore = "slow: runs many commands"]
+    import_export::a_file_is_not_booked_again_after_a_change_of_the_schema,
+    #[ignore = "slow: runs many commands"]
+    import_export::each_key_is_booked_once_and_no_row_is_dropped_silently,
+    #[ignore = "slow: runs many commands"]
+    import_export::a_cut_export_fails_in_each_format_and_a_whole_one_does_not,
     backup::a_restore_of_separate_runners_charges_nobody_twice,
     backup::an_interrupted_restore_stops_nodes_and_can_be_repeated,
     backup::an_empty_runner_refuses_restored_messages_of_its_tenants,
