@@ -35,7 +35,7 @@ const WAIT_MIN: Duration = Duration::from_secs(4);
 /// Places that may contain data of a tenant after its erasure.
 const REMAINING_DATA: [&str; 5] = [
     "backups of streams and data directories: after a restore, nodes remove the rows again; repeat this command for the messages",
-    "free space in the files of nodes, until their next start (above 1 GiB: until it is reused), and in the files of the broker, until it compacts them",
+    "free space in the files of nodes, until each logs that its store was rewritten, and in the files of the broker, until it compacts them",
     "logs, traces and metrics of the nodes, mirrors until the next `stream mirror`, and the data of other services",
     "manifests and settings that contain the tenant id",
     "the record of the erasure: a hash of the tenant id, the reason and the time",

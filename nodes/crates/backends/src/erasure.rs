@@ -11,6 +11,7 @@ use cloudlysis_core::wire::subject::Route;
 use cloudlysis_io_nats::erasure::ErasureError;
 use cloudlysis_io_nats::erasure::aggregates::{AggregateErasures, Draft, ErasedAggregate, Round};
 use cloudlysis_io_nats::task;
+use cloudlysis_io_nats::versions::Bucket;
 use cloudlysis_process::erasure::Failures;
 use cloudlysis_process::telemetry;
 use files::OtherStores;
@@ -43,6 +44,7 @@ pub async fn follow(aggregates: Aggregates, inputs: mpsc::WeakSender<Input>, sto
         idle_at: None,
         cleaned_at: None,
         claims_watched: 0,
+        has_cleaned_versions: false,
     };
     let mut failures = Failures::default();
     while follower.inputs.strong_count() > 0 {
@@ -115,6 +117,7 @@ struct Follower {
     cleaned_at: Option<Instant>,
     /// The revision of the last announcement whose aggregates `claims` watches.
     claims_watched: u64,
+    has_cleaned_versions: bool,
 }
 
 impl Follower {
@@ -164,6 +167,8 @@ impl Follower {
     }
 
     async fn record_plan(&mut self, mut draft: Draft) -> Result<(), ErasureError> {
+        self.clean_versions().await;
+
         self.claims.update(&self.aggregates.broker, draft.before.last_seq).await?;
         for erased in &mut draft.aggregates {
             if let Some(holder) = key_of(erased) {
@@ -171,6 +176,20 @@ impl Follower {
             }
         }
         self.erasures.record_plan(draft).await
+    }
+
+    /// Earlier releases have quoted stored values in versions. A failure must not delay the deletion, so the next one repeats this.
+    async fn clean_versions(&mut self) {
+        if self.has_cleaned_versions {
+            return;
+        }
+
+        match Bucket(self.aggregates.broker.clone()).remove_quoted_values().await {
+            Ok(()) => self.has_cleaned_versions = true,
+            Err(error) => {
+                tracing::warn!(%error, "versions of an earlier release may still quote erased values")
+            }
+        }
     }
 
     /// Gives the machine the next announcement. Returns whether there may be one. The store knows which one that is, because

@@ -46,7 +46,7 @@ impl Installation<'_> {
             (!app.effects.is_empty(), "the services that were called, and the errors of calls in logs"),
             (
                 may_be_upgraded,
-                "sagas, parked effects, tables and mirrors of a release before 0.4.0, if this installation has run one",
+                "sagas, parked effects, versions, tables and mirrors of a release before 0.4.0, if this installation has run one",
             ),
             (
                 !are_all_files_checked,
