@@ -4,21 +4,23 @@
 //! | copied into | it is kept, unless |
 //! |---|---|
 //! | a row of a view | the erasure removes the row, or the view is built again, which is the default |
-//! | the state of a saga | the program for `erased` ends the instance or removes the field, or it waits only for its own steps |
+//! | the state of a saga | `erased` finds the instance and ends it, or it waits only for its own steps. Its history keeps a field that it only clears |
 //! | the id of a saga instance | it is always kept |
 //! | a saga that reads a view | the row has the id of the aggregate |
-//! | a command for another aggregate | that aggregate has personal fields too |
+//! | a command for another aggregate | that aggregate has the same id, marks the field as personal, and is erased by a saga that `erased` starts |
 //!
 //! A field of an event that is an unchanged copy of a personal field is personal too.
 //!
 //! Limit: native programs are not examined, nor what a service does with the payload of an effect. A field is not followed
-//! through a child saga or an item of a list.
+//! through a child saga or an item of a list. A saga that gets a field and copies it nowhere has no warning.
+
+mod remedies;
 
 use super::aggregate::AggregateDef;
 use super::parts::Parts;
 use super::projection::ON_ERASURE;
 use super::types::{Subject, Types};
-use super::{ProjectionDef, ProjectionSource, RowsDef, SagaDef, SagaProgram, Trigger, WorkKind, WorkOutcome};
+use super::{ProjectionDef, ProjectionSource, RowsDef, SagaDef, Trigger, WorkKind, WorkOutcome};
 use crate::program::contract::ReadSource;
 use crate::program::dag::{Copied, DagProgram, Expression};
 use crate::program::reader::Reader;
@@ -27,7 +29,8 @@ use crate::source::yaml::{Node, Span};
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::envelope::ERASED;
 use cloudlysis_machine::wire::id::Name;
-use std::collections::BTreeSet;
+use remedies::{AGGREGATE_ID, InstanceId, Output};
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const FIELD: &str = "personal";
 const ONLY_ID: &str =
@@ -169,37 +172,87 @@ impl PersonalField<'_> {
     }
 
     fn check_saga(&self, saga: &SagaDef, parts: &Parts, reader: &mut Reader<'_>) {
-        let copies = self.copies_in_saga(saga, parts);
+        let flow = self.flow_in(saga, parts);
+        let id = InstanceId::of_all(saga, &flow.inputs());
 
-        let mut correlations = saga.correlate.iter().filter(|((kind, event), _)| self.is_in(kind, event));
-        let can_be_found = correlations.all(|(_, correlation)| is_found_without_payload(correlation));
-        let (aggregate, event) = self.erased();
-        let on_erased = saga.on_event.get(&Trigger::Event { aggregate, event }).filter(|_| can_be_found);
-        let is_removed = |copied: &Copied<'_>| {
-            let endings = ["complete", "compensate", "work", "timers", "state"];
-            let removes = |program: &DagProgram| self.is_removed_by(program, &endings, copied);
-            on_erased.is_some_and(|program| program.as_written().is_none_or(removes))
-        };
-
-        let kept = copies.iter().find(|copied| is_state(copied) && !copied.completes && !is_removed(copied));
-        if let Some(copied) = kept.filter(|_| can_stay_open(saga)) {
-            let ending =
-                format!("end the instance in `{}.{ERASED}`: an open one keeps its data", self.aggregate.name);
-            let help = if can_be_found { ending } else { ONLY_ID.to_owned() };
-            self.warn(copied.span, &format!("saga `{}`", saga.name), help, reader);
+        let kept = flow.copies.iter().find(|output| output.is_state() && !output.copied.completes);
+        if let Some(output) = kept.filter(|_| can_stay_open(saga) && !self.ends_instance(saga, id.as_ref())) {
+            let help = self.help_for_state(saga, id.is_some());
+            self.warn(output.copied.span, &format!("saga `{}`", saga.name), help, reader);
         }
 
-        for copied in copies.iter().filter(|copied| copied.section == "work") {
-            let work = saga.steps().find(|(name, _)| Some(name.as_str()) == copied.part);
-            if let Some((_, WorkKind::Command { aggregate, .. })) = work
-                && parts.aggregates.get(aggregate).is_some_and(|receiver| receiver.personal.is_empty())
+        for output in &flow.copies {
+            if let Some((_, WorkKind::Command { aggregate, .. })) = output.work(saga)
+                && let Some(receiver) = parts.aggregates.get(aggregate)
+                && !(self.is_sent_to_same_id(saga, &flow, output, id.as_ref())
+                    && self.is_erased_in(receiver, flow.sent_fields(output), parts))
             {
+                let kind = &self.aggregate.name;
                 let help = format!(
-                    "send only the id, or mark the field as `{FIELD}` there, and erase that aggregate too"
+                    "send only the id. Or give the `{aggregate}` the id of the `{kind}`, mark the field as `{FIELD}` there, and erase it in a saga that starts on `{kind}.{ERASED}`"
                 );
-                self.warn(copied.span, &format!("aggregate `{aggregate}`"), help, reader);
+                self.warn(output.copied.span, &format!("aggregate `{aggregate}`"), help, reader);
             }
         }
+    }
+
+    fn erased_trigger(&self) -> Trigger {
+        let (aggregate, event) = self.erased();
+        Trigger::Event { aggregate, event }
+    }
+
+    /// Whether `erased` begins a run of its own, which waits for the open one.
+    fn begins_next_run(&self, saga: &SagaDef) -> bool {
+        saga.has_many_runs && saga.is_started_by(&self.erased_trigger())
+    }
+
+    /// Whether `erased` finds the instances with this id, and ends them.
+    fn ends_instance(&self, saga: &SagaDef, id: Option<&InstanceId>) -> bool {
+        let erased = self.erased_trigger();
+        let is_found = id.is_some() && InstanceId::of(saga, &erased).as_ref() == id;
+        is_found && !self.begins_next_run(saga) && remedies::ends_instance(saga, &erased, &mut Vec::new())
+    }
+
+    fn help_for_state(&self, saga: &SagaDef, can_be_found: bool) -> String {
+        let kind = &self.aggregate.name;
+        if !can_be_found {
+            return format!(
+                "`{kind}.{ERASED}` has only the id of the `{kind}`, so it cannot find this instance: give the instance that id, or use the field only in a saga that waits for nothing but its own steps"
+            );
+        }
+
+        let ending = format!(
+            "an open instance keeps its data, also in its history: give `{kind}.{ERASED}` the id of this instance in `correlate`, and the program `{{ complete: true }}`"
+        );
+        if self.begins_next_run(saga) { ending + "; remove it from `starts_on`" } else { ending }
+    }
+
+    /// Whether a command goes to the aggregate with the id of the person. `id` is that of its instance.
+    fn is_sent_to_same_id(
+        &self,
+        saga: &SagaDef,
+        flow: &Flow<'_>,
+        command: &Output<'_>,
+        id: Option<&InstanceId>,
+    ) -> bool {
+        let is_of_event = matches!(command.trigger, Some(Trigger::Event { .. }))
+            && !flow.state_paths.iter().any(|path| command.copied.reads(path));
+        let has_id_of_event =
+            command.target_id().and_then(|id| id.path()).is_some_and(|path| path == AGGREGATE_ID);
+        (is_of_event && has_id_of_event) || (id == Some(&InstanceId::Same) && command.targets_own_id(saga))
+    }
+
+    /// Whether an aggregate with the id of the person loses these fields of its commands with that person.
+    fn is_erased_in(&self, receiver: &AggregateDef, fields: Option<Vec<&str>>, parts: &Parts) -> bool {
+        if receiver.name == self.aggregate.name {
+            return true;
+        }
+
+        // Only the copies of marked fields are followed further.
+        let personal = with_copies(receiver);
+        let erases = |(_, _, saga)| remedies::erases_with(saga, &self.erased_trigger(), receiver);
+        fields.is_some_and(|fields| fields.iter().all(|field| personal.contains(field)))
+            && parts.sagas.entries().any(erases)
     }
 
     fn check_reads(&self, saga: &SagaDef, parts: &Parts, reader: &mut Reader<'_>) {
@@ -213,10 +266,15 @@ impl PersonalField<'_> {
             // A command that fails stays as a dead letter.
             self.check_row_id(saga, view, *span, reader);
 
-            let is_kept =
-                parts.aggregates.get(&rows.aggregate).is_some_and(|receiver| receiver.personal.is_empty());
-            if view.is_some() && is_kept {
-                self.warn(*span, &format!("aggregate `{}`", rows.aggregate), ONLY_ID.to_owned(), reader);
+            let is_sent_back =
+                rows.aggregate == self.aggregate.name && rows.id.reads.names(&[&rows.variable, "id"]);
+            if view.is_some() && !is_sent_back {
+                self.warn(
+                    *span,
+                    &format!("aggregate `{}`", rows.aggregate),
+                    "send only the id".to_owned(),
+                    reader,
+                );
             }
         }
     }
@@ -253,81 +311,125 @@ impl PersonalField<'_> {
         of_events.map(|(_, source)| source).filter(|source| !self.copies_in_row(source).is_empty())
     }
 
-    /// Where the input of a program of a saga has the field: in an event, a reply, or what a step has read.
-    fn path_in(&self, trigger: &Trigger, saga: &SagaDef, parts: &Parts) -> Option<Vec<&str>> {
-        let in_payload = vec!["event", "payload", self.name];
+    /// Where the input of a program of a saga has the field: in an event, a reply, or what a step has read. A state or a row can
+    /// have it under another name.
+    fn paths_in<'p>(&'p self, trigger: &Trigger, saga: &SagaDef, parts: &'p Parts) -> Vec<Vec<&'p str>> {
+        let in_payload = |field| vec!["event", "payload", field];
         let (work, outcome) = match trigger {
-            Trigger::Event { aggregate, event } => return self.is_in(aggregate, event).then_some(in_payload),
-            Trigger::Work { work, outcome } => (&saga.works.get(work)?.0, outcome),
-            Trigger::Timer { .. }
+            Trigger::Event { aggregate, event } if self.is_in(aggregate, event) => {
+                return vec![in_payload(self.name)];
+            }
+            Trigger::Work { work, outcome } => (saga.works.get(work).map(|(work, _)| work), outcome),
+            Trigger::Event { .. }
+            | Trigger::Timer { .. }
             | Trigger::Signal { .. }
             | Trigger::Schedule { .. }
-            | Trigger::Parent { .. } => return None,
+            | Trigger::Parent { .. } => return Vec::new(),
         };
 
         match (work, outcome) {
-            (WorkKind::Command { aggregate, command }, WorkOutcome::Accepted)
+            (Some(WorkKind::Command { aggregate, command }), WorkOutcome::Accepted)
+                if *aggregate == self.aggregate.name
+                    && self
+                        .aggregate
+                        .commands
+                        .get(command)
+                        .is_some_and(|program| program.has_section("reply")) =>
+            {
+                vec![vec!["event", "payload", "reply", self.name]]
+            }
+            (Some(WorkKind::Read { source: ReadSource::Aggregate(aggregate) }), WorkOutcome::Succeeded)
                 if *aggregate == self.aggregate.name =>
             {
-                let has_reply = self.aggregate.commands.get(command)?.has_section("reply");
-                has_reply.then(|| vec!["event", "payload", "reply", self.name])
+                let copies = self.aggregate.events.values().flat_map(DagProgram::unchanged_copies);
+                let in_state = copies.filter(|(_, path)| path.starts_with(&in_payload(self.name)));
+                in_state.map(|(field, _)| field).chain([self.name]).map(in_payload).collect()
             }
-            (WorkKind::Read { source: ReadSource::Aggregate(aggregate) }, WorkOutcome::Succeeded) => {
-                (*aggregate == self.aggregate.name).then_some(in_payload)
-            }
-            (WorkKind::Read { source: ReadSource::View(view) }, WorkOutcome::Succeeded) => {
-                self.sources_in(parts.projections.get(view)?).next().map(|_| in_payload)
+            (Some(WorkKind::Read { source: ReadSource::View(view) }), WorkOutcome::Succeeded) => {
+                let sources = parts.projections.get(view).into_iter().flat_map(|view| self.sources_in(view));
+                let copies = sources.flat_map(|source| self.copies_in_row(source));
+                copies.map(|copied| in_payload(copied.part.unwrap_or(self.name))).collect()
             }
             (
-                WorkKind::Command { .. }
-                | WorkKind::Read { .. }
-                | WorkKind::Effect { .. }
-                | WorkKind::Saga { .. }
-                | WorkKind::ForRows { .. },
+                Some(
+                    WorkKind::Command { .. }
+                    | WorkKind::Read { .. }
+                    | WorkKind::Effect { .. }
+                    | WorkKind::Saga { .. }
+                    | WorkKind::ForRows { .. },
+                )
+                | None,
                 _,
-            ) => None,
+            ) => Vec::new(),
         }
     }
 
-    /// The parts of the outputs of a saga that get the field, from an input or through its state.
-    fn copies_in_saga<'s>(&self, saga: &'s SagaDef, parts: &Parts) -> Vec<Copied<'s>> {
-        let on_event =
-            saga.on_event.iter().map(|(trigger, program)| (self.path_in(trigger, saga, parts), program));
-        let mut others = Vec::new();
-        let mut found = Vec::new();
-        for (path, program) in on_event.chain(saga.compensation.values().map(|program| (None, program))) {
-            let SagaProgram::Written(program) = program else { continue };
-            for copied in program.copies() {
-                if path.as_ref().is_some_and(|path| copied.reads(path)) {
-                    found.push(copied)
-                } else {
-                    others.push(copied)
-                }
+    /// Follows the field from the inputs of a saga to its outputs, also through its state.
+    fn flow_in<'s>(&'s self, saga: &'s SagaDef, parts: &'s Parts) -> Flow<'s> {
+        let input_paths = saga.on_event.keys().map(|trigger| (trigger, self.paths_in(trigger, saga, parts)));
+        let mut flow = Flow { input_paths: input_paths.collect_tree(), ..Flow::default() };
+
+        let mut others = Output::all_of(saga);
+        loop {
+            let has_field =
+                |output: &mut Output<'_>| flow.paths_for(output).any(|path| output.copied.reads(path));
+            let found = Vec::from_iter(others.extract_if(.., has_field));
+            if found.is_empty() {
+                return flow;
             }
+
+            let in_state = found.iter().filter(|output| output.is_state());
+            flow.state_paths
+                .extend(in_state.map(|output| ["state"].into_iter().chain(output.copied.part).collect()));
+            flow.copies.extend(found);
+        }
+    }
+}
+
+/// Where a saga has a personal field.
+#[derive(Default)]
+struct Flow<'s> {
+    input_paths: BTreeMap<&'s Trigger, Vec<Vec<&'s str>>>,
+    state_paths: BTreeSet<Vec<&'s str>>,
+    /// The outputs that get it.
+    copies: Vec<Output<'s>>,
+}
+
+impl<'s> Flow<'s> {
+    fn paths_of_input(&self, trigger: Option<&Trigger>) -> &[Vec<&'s str>] {
+        trigger.and_then(|trigger| self.input_paths.get(trigger)).map_or(&[], Vec::as_slice)
+    }
+
+    /// Where the program of an output can read the field.
+    fn paths_for(&self, output: &Output<'_>) -> impl Iterator<Item = &Vec<&'s str>> + use<'_, 's> {
+        self.paths_of_input(output.trigger).iter().chain(&self.state_paths)
+    }
+
+    /// The triggers from whose input it is copied.
+    fn inputs(&self) -> Vec<&'s Trigger> {
+        let reads_input = |output: &&Output<'_>| {
+            self.paths_of_input(output.trigger).iter().any(|path| output.copied.reads(path))
+        };
+        self.copies.iter().filter(reads_input).filter_map(|output| output.trigger).collect()
+    }
+
+    /// The fields of the payload of a command that get it. `None` if the manifest does not show them.
+    fn sent_fields(&self, command: &Output<'s>) -> Option<Vec<&'s str>> {
+        let payload = command.copied.field("command")?.field("payload")?;
+        if let Some(fields) = payload.fields() {
+            let has_field = |field: &&Copied<'_>| self.paths_for(command).any(|path| field.reads(path));
+            return fields.iter().filter(has_field).map(|field| field.part).collect();
         }
 
-        loop {
-            let state_paths: BTreeSet<Vec<&str>> = found
-                .iter()
-                .filter(|copied| is_state(copied))
-                .map(|copied| std::iter::once("state").chain(copied.part).collect())
-                .collect_tree();
-            let before = found.len();
-            found.extend(others.extract_if(.., |copied| state_paths.iter().any(|path| copied.reads(path))));
-            if found.len() == before {
-                return found;
-            }
-        }
+        let object = payload.path()?;
+        let inside = self.paths_for(command).filter(|path| payload.reads(path));
+        inside.map(|path| path.strip_prefix(&object[..])?.first().copied()).collect()
     }
 }
 
 /// Whether the event `erased` can lead to the same id as this expression.
 fn is_found_without_payload(id: &Expression) -> bool {
     !id.reads.touches(&["event", "payload"]) && !id.reads.touches(&["item"])
-}
-
-fn is_state(copied: &Copied<'_>) -> bool {
-    matches!(copied.section, "state" | "set")
 }
 
 /// Whether an instance can wait for something else than its own steps, or has no steps that could end it.

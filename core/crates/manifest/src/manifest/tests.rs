@@ -8,6 +8,7 @@ mod for_rows;
 mod json_schema;
 mod outside;
 mod refused;
+mod remedies;
 mod requests;
 mod schedules;
 mod types;

@@ -26,7 +26,7 @@ mod run;
 mod single;
 
 pub use condition::{Condition, NamedValues};
-pub(crate) use copies::Copied;
+pub(crate) use copies::{Certain, Copied};
 pub use in_place::SizeBound;
 pub use infer::Written;
 pub use migration::MigrationPart;

@@ -162,7 +162,7 @@ command: {{ aggregate: mailing, id: all, name: add, payload: {{ x: = one.row.{fi
         let files = [
             ("app.yaml", "app: a"),
             ("aggregates/customer.yaml", CUSTOMER),
-            ("aggregates/mailing.yaml", MAILING),
+            ("aggregates/mailing.yaml", &format!("{MAILING}personal: [x]")),
             ("projections/v.yaml", &view),
             ("schedules/s.yaml", &schedule),
         ];

@@ -1,7 +1,7 @@
 //! Which inputs a program may copy into its output. A value counts as copied if an expression of the output reads it
 //! outside a condition.
 
-use super::DagProgram;
+use super::{Case, DagProgram};
 use crate::program::Reads;
 use crate::program::expr::Expr;
 use crate::program::template::Template;
@@ -16,36 +16,100 @@ pub(crate) struct Copied<'p> {
     /// Whether its case has `complete: true`.
     pub(crate) completes: bool,
     reads: Reads,
+    program: &'p DagProgram,
+    template: &'p Template,
 }
 
-impl Copied<'_> {
+/// What a case requests whenever it applies.
+pub(crate) struct Certain<'p> {
+    /// It completes or compensates its instance.
+    pub(crate) ends: bool,
+    pub(crate) work: Vec<&'p str>,
+    pub(crate) timers: Vec<&'p str>,
+}
+
+impl<'p> Copied<'p> {
+    /// Its fields, each as a part. `None` unless it is written as an object.
+    pub(crate) fn fields(&self) -> Option<Vec<Self>> {
+        let Template::Object(fields) = self.template else { return None };
+        let part_of = |(name, template): &'p (String, Template)| Self {
+            part: Some(name),
+            reads: self.program.reads_with_steps(&template.sources()),
+            template,
+            ..*self
+        };
+        Some(fields.iter().map(part_of).collect())
+    }
+
+    pub(crate) fn field(&self, name: &str) -> Option<Self> {
+        self.fields()?.into_iter().find(|field| field.part == Some(name))
+    }
+
+    /// The parts of `a.b`, if it is nothing else.
+    pub(crate) fn path(&self) -> Option<Vec<&'p str>> {
+        let Template::Expr(expr) = self.template else { return None };
+        expr.path()
+    }
+
     /// See [`Reads::touches`].
     pub(crate) fn reads(&self, path: &[&str]) -> bool {
         self.reads.touches(path)
     }
 }
 
+impl Case {
+    fn section(&self, name: &str) -> Option<&Template> {
+        self.sections.iter().find(|(section, _)| *section == name).map(|(_, template)| template)
+    }
+
+    fn is_true(&self, section: &str) -> bool {
+        matches!(self.section(section), Some(Template::Expr(flag)) if flag.is_true())
+    }
+
+    /// The names of the items of a list that have no `if` and no `for`.
+    fn fixed_items(&self, section: &str) -> Vec<&str> {
+        let Some(Template::List(items)) = self.section(section) else { return Vec::new() };
+        let fixed = items.iter().filter(|item| item.when.is_none() && item.each.is_none());
+        fixed.filter_map(|item| item.name()).collect()
+    }
+}
+
 impl DagProgram {
+    /// The cases of a saga's program that can apply. `None` if it is possible that none does.
+    pub(crate) fn certain_cases(&self) -> Option<Vec<Certain<'_>>> {
+        let last = self.cases.iter().position(|case| case.when.is_none())?;
+        let cases = self.cases.iter().take(last + 1).map(|case| Certain {
+            ends: case.is_true("complete") || case.is_true("compensate"),
+            work: case.fixed_items("work"),
+            timers: case.fixed_items("timers"),
+        });
+        Some(cases.collect())
+    }
+
     /// The parts of the outputs of all cases.
     pub(crate) fn copies(&self) -> Vec<Copied<'_>> {
         let mut all = Vec::new();
         for case in self.cases.iter() {
-            let completes = case.sections.iter().any(|(section, template)| {
-                *section == "complete" && matches!(template, Template::Expr(flag) if flag.is_true())
-            });
+            let completes = case.is_true("complete");
             for ((section, template), span) in case.sections.iter().zip(&case.place.sections) {
-                let mut add = |part, span, expressions: Vec<&Expr>| {
+                let mut add = |part, span, template, expressions: Vec<&Expr>| {
                     let reads = self.reads_with_steps(&expressions);
-                    all.push(Copied { section, part, span, completes, reads });
+                    all.push(Copied { section, part, span, completes, reads, program: self, template });
                 };
                 match template {
                     Template::Object(fields) => {
-                        fields.iter().for_each(|(name, field)| add(Some(name), *span, field.sources()));
+                        fields
+                            .iter()
+                            .for_each(|(name, field)| add(Some(name), *span, field, field.sources()));
                     }
                     Template::List(items) => {
-                        items.iter().for_each(|item| add(item.name(), item.span, item.sources()));
+                        items
+                            .iter()
+                            .for_each(|item| add(item.name(), item.span, &item.template, item.sources()));
                     }
-                    Template::Literal(_) | Template::Expr(_) => add(None, *span, template.sources()),
+                    Template::Literal(_) | Template::Expr(_) => {
+                        add(None, *span, template, template.sources())
+                    }
                 }
             }
         }
