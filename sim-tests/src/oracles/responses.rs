@@ -245,22 +245,7 @@ impl Responses {
             Reply::Refused(refusal) if refusal.code == AGGREGATE_ERASED => {
                 timeline.is_some_and(|timeline| timeline.is_erased)
             }
-            Reply::Refused(refusal) => {
-                let has_only_refusals = timeline.is_none_or(|timeline| {
-                    // The copy of a refusal has a point of its own, with the same version and state.
-                    let refusals = timeline
-                        .points
-                        .iter()
-                        .filter(|point| timeline.refused.values().any(|seq| *seq == point.seq));
-                    let mut known = timeline.points.iter().take(known).filter(|point| point.seq > 0);
-                    known.all(|point| {
-                        refusals
-                            .clone()
-                            .any(|refusal| refusal.version == point.version && refusal.state == point.state)
-                    })
-                });
-                refusal.code == NOT_FOUND && has_only_refusals
-            }
+            Reply::Refused(refusal) => self.was_missing(read, refusal, logs),
             Reply::Invalid(_) | Reply::Unreadable { .. } | Reply::PreconditionFailed { .. } => false,
             Reply::Busy { .. } | Reply::Unknown => return Ok(()),
         };
@@ -269,6 +254,23 @@ impl Responses {
             return Ok(());
         }
         Err(broken(invariants::AGG_6, read, &format!("{reply:?} is no state since the read was sent")))
+    }
+
+    /// Whether this is the refusal for an aggregate without events, and it had only refusals when the request was first sent.
+    fn was_missing(&self, request: &Command, refusal: &Refusal, logs: &Logs) -> bool {
+        let known = self.first_sent.get(&name_of(request)).copied().unwrap_or(0);
+        let has_only_refusals = logs.timeline(&subject_of(&aggregate_of(request))).is_none_or(|timeline| {
+            // The copy of a refusal has a point of its own, with the same version and state.
+            let refusals =
+                timeline.points.iter().filter(|point| timeline.refused.values().any(|seq| *seq == point.seq));
+            let mut known = timeline.points.iter().take(known).filter(|point| point.seq > 0);
+            known.all(|point| {
+                refusals
+                    .clone()
+                    .any(|refusal| refusal.version == point.version && refusal.state == point.state)
+            })
+        });
+        refusal.code == NOT_FOUND && has_only_refusals
     }
 
     pub(super) fn on_row_read(&mut self, read: &Command) {
@@ -290,6 +292,9 @@ impl Responses {
         let is_refused_in =
             |state: &Value| match contract::decide(program, state, &input, &mut Gas::new(GAS_MAX_DEFAULT)) {
                 Ok(Decision::Refused(other)) => other == *refusal,
+                Ok(Decision::Accepted { events, .. }) if events.iter().any(|event| event.is_erasure()) => {
+                    self.was_missing(command, refusal, logs)
+                }
                 Ok(Decision::Accepted { events, .. }) => is_taken(command, state, &events, refusal, logs),
                 Err(_) => false,
             };

@@ -1,6 +1,7 @@
 //! The life of a command: it is accepted into a queue, decided, and answered.
 
 use super::append::NewEvents;
+use super::read::not_found;
 use super::record::Record;
 use super::registry::{faults, marks};
 use super::responses::{
@@ -16,7 +17,7 @@ use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::Now;
-use cloudlysis_machine::wire::envelope::Command;
+use cloudlysis_machine::wire::envelope::{Command, Event};
 use cloudlysis_machine::wire::id::CommandId;
 use cloudlysis_manifest::manifest::{AggregateDef, CLAIMS};
 use cloudlysis_manifest::program::Gas;
@@ -214,6 +215,12 @@ impl Aggregate {
         }
 
         match self.decide(now, &current.pending.command, definition, &record) {
+            // A mistyped id must not be blocked for good.
+            Ok(Decision::Accepted { events, .. })
+                if events.iter().any(Event::is_erasure) && !record.exists(key, definition, cx.txn())? =>
+            {
+                self.refuse_if_current(now, key, definition, record, not_found(key), cx)?
+            }
             // An old state is harmless here: the append then has a conflict.
             Ok(Decision::Accepted { events, reply }) => {
                 self.append(

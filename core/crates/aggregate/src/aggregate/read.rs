@@ -10,6 +10,10 @@ use cloudlysis_machine::wire::envelope::NOT_FOUND;
 use cloudlysis_manifest::manifest::AggregateDef;
 use cloudlysis_manifest::program::contract::Refusal;
 
+pub(super) fn not_found(key: &AggregateKey) -> Refusal {
+    Refusal::new(NOT_FOUND, format!("{} `{}` has no events", key.kind, key.id))
+}
+
 impl Aggregate {
     /// Answers the current request with `record`, which is up to date.
     pub(super) fn respond_with_state(
@@ -28,7 +32,7 @@ impl Aggregate {
         let Record { version, last_seq, state, .. } = record;
 
         let reply = if is_missing {
-            Reply::Refused(Refusal::new(NOT_FOUND, format!("{} `{}` has no events", key.kind, key.id)))
+            Reply::Refused(not_found(key))
         } else {
             let command_id = current.pending.command.command_id.clone();
             Reply::Accepted { command_id, seq: last_seq, version, duplicate: false, reply: Some(state) }

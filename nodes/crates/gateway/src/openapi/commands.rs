@@ -8,6 +8,7 @@ use super::{Document, schemas::Components};
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::cel::{Kind, Type};
 use cloudlysis_core::manifest::{AggregateDef, App, Subject, taken_code};
+use cloudlysis_core::wire::envelope::NOT_FOUND;
 use cloudlysis_core::wire::id::Name;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -69,6 +70,8 @@ fn send<'a>(app: &App, aggregate: &'a AggregateDef, name: &str, components: &mut
     let taken: Vec<String> = aggregate.unique.keys().map(taken_code).collect();
     let mut refusals = refusals(aggregate);
     refusals.extend(taken.iter().map(String::as_str));
+    refusals
+        .extend(aggregate.commands.values().any(|program| program.has_section("erase")).then_some(NOT_FOUND));
     json!({
         "operationId": name,
         "summary": format!("Send a command to an aggregate of the type `{}`.", aggregate.name),

@@ -22,6 +22,18 @@ fn erase(node: &mut Harness<Aggregate>, log: &mut EventLog, id: &str, request: u
     run_until_idle(node, log, outputs)
 }
 
+/// Erases the aggregate of this command, also if it has no events.
+pub(super) fn erase_from_list(
+    node: &mut Harness<Aggregate>,
+    log: &mut EventLog,
+    command: Command,
+) -> Vec<String> {
+    let reason = Reason::parse("request 17").expect("a reason");
+    let outputs =
+        node.turn([Input::ErasureRequested { request: RequestId(99), command, reason, may_be_new: true }]);
+    run_until_idle(node, log, outputs)
+}
+
 /// A node that has the state of `tea` and both kinds of refusals.
 fn with_tea(log: &mut EventLog) -> Harness<Aggregate> {
     let mut node = harness(log);
@@ -82,6 +94,40 @@ fn an_aggregate_with_a_gap_can_be_erased_but_none_without_events() {
     assert_eq!(erase(&mut node, &mut log, "tee", 1), ["1: invalid aggregate_not_found"]);
     assert_eq!(erase(&mut node, &mut log, "tea", 2), ["2: accepted 3 v3"]);
     assert_nothing_is_left(&node);
+}
+
+#[test]
+fn a_command_erases_no_id_that_never_existed() {
+    const PERSON: &str = "
+aggregate: person
+initial_state: {}
+commands: { note: { events: [{ type: noted }] }, forget: { erase: true } }
+events: { noted: {} }
+";
+    let definitions = shop_with(&[("aggregates/person.yaml", PERSON)]).aggregates;
+    let of = |name: &str, id: &str| command("person", "p", name, id, json!({}));
+    let mut log = EventLog::new(Style::Single);
+    let [mut node, mut other] = [(); 2].map(|()| {
+        let mut node = Harness::new(Config { definitions: definitions.clone(), ..config() });
+        bind(&mut node, &mut log);
+        node
+    });
+
+    // The recorded refusal of a saga does not make it exist.
+    for (id, record_refusal) in [("c-1", false), ("c-2", true), ("c-3", false)] {
+        let forget = Command { record_refusal, ..of("forget", id) };
+        assert_eq!(submit(&mut node, &mut log, 1, forget), ["1: refused not_found"]);
+    }
+
+    assert_eq!(submit(&mut other, &mut log, 2, of("note", "c-4")), ["2: accepted 2 v2"]);
+    assert_eq!(submit(&mut node, &mut log, 3, of("forget", "c-5")), ["3: accepted 3 v3"]);
+}
+
+#[test]
+fn a_list_of_erasures_can_name_an_id_that_a_restore_has_lost() {
+    let mut log = EventLog::new(Style::Single);
+    let mut node = harness(&mut log);
+    assert_eq!(erase_from_list(&mut node, &mut log, add("tea", "erase", 1)), ["99: accepted 1 v1"]);
 }
 
 #[test]

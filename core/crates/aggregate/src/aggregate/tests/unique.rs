@@ -1,5 +1,6 @@
 //! Tests of unique values, replies and reads, with several nodes on one stream.
 
+use super::erased::erase_from_list;
 use super::{
     Aggregate, Config, EventLog, Harness, Input, Limits, Output, Reply, RequestId, Style, bind, command,
     commanded, config, run_until_idle, submit, token, unknown,
@@ -111,15 +112,11 @@ fn claims_in(log: &EventLog) -> Vec<(String, StoredEvents)> {
     log.messages.values().filter(|(subject, _)| subject.contains(CLAIMS)).cloned().collect()
 }
 
-fn forget(user: &str) -> Command {
-    command("user", user, "forget", "forget", Value::Null)
-}
-
 #[test]
 fn a_node_that_does_not_know_of_an_erasure_claims_nothing_for_that_aggregate() {
     let mut log = EventLog::new(Style::Single);
     let [mut one, mut other] = [(); 2].map(|()| node(&mut log));
-    submit(&mut one, &mut log, 1, forget("anna"));
+    erase_from_list(&mut one, &mut log, change("anna", "erase", Value::Null));
 
     assert_eq!(submit(&mut other, &mut log, 2, email("anna", "c-1", "a")), ["2: refused aggregate_erased"]);
     assert_eq!(claims_in(&log), []);
@@ -141,7 +138,7 @@ fn a_claim_that_follows_the_erasure_is_deleted_too() {
     let [mut one, mut other] = [(); 2].map(|()| node(&mut log));
     let is_append = |output: &Output| matches!(output, Output::Append { .. });
     let claim = run_until(&mut one, &mut log, commanded(1, email("anna", "c-1", "a")), is_append);
-    submit(&mut other, &mut log, 2, forget("anna"));
+    erase_from_list(&mut other, &mut log, change("anna", "erase", Value::Null));
 
     assert_eq!(
         run_until_idle(&mut one, &mut log, vec![claim]),
