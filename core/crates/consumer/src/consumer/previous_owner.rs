@@ -57,6 +57,9 @@ pub struct PreviousOwner {
     /// The store and the stream were restored from one moment.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_exact: bool,
+    /// The stream was restored, so it lacks the last messages that the lost store has applied.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_messages: bool,
 }
 
 /// The sequence up to which a consumer may have received messages, derived from the broker's information about it.
@@ -168,10 +171,13 @@ impl CheckpointedConsumer {
 
         // Without the consumer of the lost store, all stored messages count as seen.
         let seen = facts.consumer.as_ref().map_or(stored, |consumer| consumer.seen_seq.min(stored));
-        let is_exact = self.take_backup_end(cx).is_some_and(|end| facts.restored_seq == Some(end))
-            && facts.consumer.is_none();
+        // A restored stream stays marked, but only the first runner after the restore finds no consumer.
+        let has_lost_messages = facts.restored_seq.is_some() && facts.consumer.is_none();
+        let is_exact =
+            self.take_backup_end(cx).is_some_and(|end| facts.restored_seq == Some(end)) && has_lost_messages;
         let read = is_exact || facts.messages == 0 || self.checkpoint.seq >= stored;
-        self.store_previous_owner(PreviousOwner { seen, stored, at: now.wall, read, is_exact }, cx);
+        let before = PreviousOwner { seen, stored, at: now.wall, read, is_exact, has_lost_messages };
+        self.store_previous_owner(before, cx);
     }
 
     /// It counts only once: later the store is no longer that of the backup.

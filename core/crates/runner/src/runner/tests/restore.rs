@@ -106,6 +106,39 @@ fn a_call_behind_a_command_that_was_lost_with_the_streams_is_not_repeated() {
     assert_eq!((calls_of_services(&world), needs_attention(&world).len()), (1, 1), "INV-EFF-11");
 }
 
+/// The timer is due only after the restore.
+const ON_CONFIRMATION: &str = "
+  order.order_placed: { timers: [{ name: later, after: 30s }] }
+  later.fired: {}
+  order.order_confirmed: { work: [{ name: mail, effect: { name: send_receipt, payload: { order: o-1, cents: 1 } } }] }
+";
+
+#[test]
+fn a_call_is_not_repeated_when_a_client_repeats_the_event_that_was_lost_with_the_streams() {
+    const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+
+    for (repeated_after_ms, is_parked) in [(0, true), (DAY_MS, true), (32 * DAY_MS, false)] {
+        let mut world = World::new(config_with(ON_CONFIRMATION));
+        world.run();
+        world.store_event("o-1", 1, "order_placed");
+        world.live(1_000);
+        let backup = world.clone();
+        world.store_event("o-1", 2, "order_confirmed");
+        world.live(1_000);
+        assert_eq!(calls_of_services(&world), 1);
+
+        world.restore_all(backup, config_with(ON_CONFIRMATION));
+        world.live(1_000);
+        world.harness.advance_without_waking(repeated_after_ms);
+        world.live(1_000);
+        world.store_event("o-1", 2, "order_confirmed");
+        world.live(5_000);
+
+        let expected = if is_parked { (1, 1) } else { (2, 0) };
+        assert_eq!((calls_of_services(&world), needs_attention(&world).len()), expected, "INV-EFF-11");
+    }
+}
+
 #[test]
 pub(super) fn an_exact_store_holds_commands_if_the_streams_are_not_those_of_its_backup() {
     // The streams were never restored, are from another backup, or another runner has read them since.

@@ -6,6 +6,9 @@
 //! nothing is in flight, and a new message arrives ─────────► no longer rebuilt: its calls are not parked any more
 //! ```
 //!
+//! After a restore of the streams, a new message may repeat a lost one, and lead to the same calls. So an instance then stays rebuilt
+//! for [`RECOVERY_MS_MAX`].
+//!
 //! A rebuilt instance reacts at the time of each message, not now. So its timers fire as often as before, and its steps get the
 //! same ids.
 //!
@@ -157,7 +160,7 @@ impl Past {
             (None, None) => at > Some(before.at),
         };
         if is_new {
-            instance.on_new_message(before);
+            self.on_new_message(now, before, instance);
         }
 
         if let Some(rebuild) = &mut instance.rebuild {
@@ -173,9 +176,21 @@ impl Past {
         if let Some((before, due)) = self.before.zip(due)
             && !instance.may_have_fired(due, before)
         {
-            instance.on_new_message(before);
+            self.on_new_message(now, before, instance);
         }
         instance.reaction_time(now, due)
+    }
+
+    /// The lost runner has not got this message. That ends the rebuild, unless old work, an old timer or a lost message can still
+    /// have consequences.
+    fn on_new_message(&self, now: Now, before: PreviousOwner, instance: &mut Instance) {
+        let may_repeat_lost_calls = before.has_lost_messages && self.is_recent(now);
+        if instance.has_old_timer(before) {
+            // That timer may have ended the instance, so no service knows the keys of the calls that follow.
+            instance.rebuild.iter_mut().for_each(|rebuild| rebuild.may_diverge = true);
+        } else if !instance.has_work_in_flight() && !may_repeat_lost_calls {
+            instance.rebuild = None;
+        }
     }
 
     /// When an instance reacts to the end of a work item.
@@ -235,16 +250,6 @@ fn place_in_rebuild(message: &Incoming) -> Option<Wall> {
 }
 
 impl Instance {
-    /// The lost runner has not got this message. That ends the rebuild, unless old work or an old timer can still have consequences.
-    fn on_new_message(&mut self, before: PreviousOwner) {
-        if self.has_old_timer(before) {
-            // That timer may have ended the instance, so no service knows the keys of the calls that follow.
-            self.rebuild.iter_mut().for_each(|rebuild| rebuild.may_diverge = true);
-        } else if !self.has_work_in_flight() {
-            self.rebuild = None;
-        }
-    }
-
     fn has_old_timer(&self, before: PreviousOwner) -> bool {
         self.timers.iter().any(|timer| self.may_have_fired(timer.due, before))
     }
