@@ -8,6 +8,7 @@ pub use probes::Probes;
 use crate::client::{ApiResponse, JetStreamClient, MessageSelector};
 use async_nats::{StatusCode, Subscriber};
 use bytes::Bytes;
+use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::journal::members::Member;
 use cloudlysis_core::journal::presence::Presence;
 use cloudlysis_core::journal::request::{
@@ -15,10 +16,11 @@ use cloudlysis_core::journal::request::{
 };
 use cloudlysis_core::journal::stream::{JournalName, Part, SUBJECTS};
 use cloudlysis_core::partitions::{self, Layout, Origin, Partition};
+use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::wire::headers::{Headers, NATS_EXPECTED_LAST_SEQUENCE};
 use cloudlysis_core::wire::jetstream::{ApiError, StreamInfo, err_code};
 use cloudlysis_core::wire::response::{PublishRefused, publish_outcome};
-use cloudlysis_core::wire::stream::{INCARNATION_METADATA, Mismatch, validate};
+use cloudlysis_core::wire::stream::{INCARNATION_METADATA, Mismatch, TENANTS_METADATA, validate};
 use cloudlysis_core::{InjectedFaults, Outcome};
 use futures_util::{Stream, StreamExt};
 use serde::Deserialize;
@@ -85,6 +87,38 @@ pub async fn layouts(broker: &JetStreamClient) -> Result<BTreeMap<Part, Layout>,
         }
     }
     Ok(layouts)
+}
+
+/// Removes the ids of erased tenants from the metadata of the journals. Returns a journal that must keep one, because its split
+/// is unfinished.
+///
+/// # Errors
+/// If the broker refuses or does not respond.
+pub async fn forget_tenants(
+    broker: &JetStreamClient,
+    erased: &Erased,
+) -> Result<Option<JournalName>, JournalError> {
+    let mut naming = Vec::new();
+    for (part, layout) in layouts(broker).await? {
+        for (partition, described) in layout.0 {
+            let name = JournalName { partition, part };
+            let tenants = described.origin.tenants.without(erased);
+            if tenants == described.origin.tenants {
+                continue;
+            }
+            if described.splits_from().is_some() {
+                return Ok(Some(name));
+            }
+            naming.push((name, tenants));
+        }
+    }
+
+    // Ranges come first, so that each tenant is in a partition at any moment.
+    naming.sort_by_key(|(_, tenants)| tenants.hashes() == 0);
+    for (name, tenants) in naming {
+        Journal::new(broker.clone(), name).set_tenants(&tenants).await?;
+    }
+    Ok(None)
 }
 
 /// The names of all journals, in order.
@@ -220,6 +254,13 @@ impl Journal {
         let config = self.describe().await?.ok_or(JournalError::Missing(self.name))?.config;
         let bytes_max = bytes_max.unwrap_or(u64::try_from(config.max_bytes).unwrap_or(u64::MAX));
         self.of_partition(request.child).create(bytes_max, config.num_replicas, &request.origin()).await
+    }
+
+    /// The configuration stays JSON, so that it keeps the settings that only the server knows.
+    async fn set_tenants(&self, tenants: &Tenants) -> Result<(), JournalError> {
+        let mut info: Value = self.call("INFO", &Value::Null).await?;
+        info["config"]["metadata"][TENANTS_METADATA] = tenants.encode().into();
+        self.call::<Value>("UPDATE", &info["config"]).await.map(drop)
     }
 
     /// Deletes it, if it exists.

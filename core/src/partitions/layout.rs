@@ -1,6 +1,6 @@
 //! The partitions as their journals describe them.
 //!
-//! The metadata of a journal names the tenants with which it was created, and never changes. A request for a split is the new,
+//! The metadata of a journal names the tenants with which it was created. Only the erasure of a tenant changes it. A request for a split is the new,
 //! empty journal of the child. It gets the next free number, so the NATS server orders the requests.
 //!
 //! This is the state after all requested splits. What a partition has now is in its [`Share`](crate::placement::Share).
@@ -102,6 +102,13 @@ impl Layout {
         let first = self.0.get(&number)?.origin.tenants.clone();
         let later = self.0.range(number + 1..).map(|(_, other)| &other.origin.tenants);
         Some(later.fold(first, |tenants, given| tenants.after_giving(given).unwrap_or(tenants)))
+    }
+
+    /// Whether the journals give a partition no more tenants than it has. Otherwise a journal is missing. They can give it fewer,
+    /// as long as they name an erased tenant.
+    #[must_use]
+    pub fn explains(&self, number: u32, tenants: &Tenants) -> bool {
+        self.tenants_of(number).is_some_and(|expected| expected.lacking_in(tenants).is_none())
     }
 
     /// The partition of a tenant after all requested splits. A child has a higher number than its parent.

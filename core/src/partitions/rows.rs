@@ -86,8 +86,8 @@ fn rename(
 mod tests {
     use super::super::{Layout, Origin, Partition};
     use super::*;
-    use crate::erasure::Erased;
     use crate::erasure::sweep::Sweep;
+    use crate::erasure::{Erased, ErasureId};
     use crate::{Store, Txn, Wall};
     use cloudlysis_machine::testkit::MemoryStore;
 
@@ -107,8 +107,14 @@ mod tests {
 
     /// A restored store, in which one instance of each tenant has not caught up with the lost runner.
     fn restored(has_read_all: bool) -> MemoryStore {
-        let before =
-            PreviousOwner { seen: 9, stored: 9, at: Wall::from_ms(1), read: has_read_all, is_exact: true };
+        let before = PreviousOwner {
+            seen: 9,
+            stored: 9,
+            at: Wall::from_ms(1),
+            read: has_read_all,
+            is_exact: true,
+            has_lost_messages: true,
+        };
 
         let mut batch = WriteBatch::default();
         batch.put(
@@ -132,11 +138,25 @@ mod tests {
         divide(0, &child, &read(store)).expect("readable")
     }
 
-    fn sweep(store: &mut MemoryStore) {
-        let mut sweep = Sweep::of(&Erased::default(), &read(store)).expect("readable").expect("foreign rows");
+    /// The store of a partition after the move of `acme`.
+    fn side_of_move(partition: u32) -> MemoryStore {
+        let mut store = restored(true);
+        let (mut batch, split) = move_of_acme(&mut store).expect("a split");
+        if partition == 1 {
+            split.stage_child(&mut batch);
+        }
+        commit(&mut store, &batch);
+        store
+    }
+
+    fn sweep(store: &mut MemoryStore, erased: &Erased) {
+        let mut sweep = Sweep::of(erased, &read(store)).expect("readable").expect("rows to remove");
         loop {
             let mut batch = WriteBatch::default();
             let has_more = sweep.step(Wall::from_ms(2), &read(store), &mut batch).expect("a step");
+            if !has_more {
+                sweep.finish(&mut batch);
+            }
             commit(store, &batch);
             if !has_more {
                 return;
@@ -150,15 +170,35 @@ mod tests {
     }
 
     #[test]
+    fn no_side_of_a_move_keeps_the_id_of_an_erased_tenant() {
+        let erased = Erased::from_iter([ErasureId::of(&"acme".parse().expect("a tenant"))]);
+        let erased_first = || {
+            let mut store = restored(true);
+            sweep(&mut store, &erased);
+            let (batch, _) = move_of_acme(&mut store).expect("a split");
+            commit(&mut store, &batch);
+            store
+        };
+        let after_split = |partition| {
+            let mut store = side_of_move(partition);
+            sweep(&mut store, &Erased::default());
+            store
+        };
+
+        for mut store in [side_of_move(0), side_of_move(1), after_split(0), after_split(1), erased_first()] {
+            sweep(&mut store, &erased);
+
+            assert!(store.rows.values().all(|row| !String::from_utf8_lossy(row).contains("acme")));
+            assert!(Sweep::of(&erased, &read(&mut store)).expect("readable").is_none());
+            assert_ne!(Share::read(&read(&mut store)).expect("readable").tenants, Tenants::All);
+        }
+    }
+
+    #[test]
     fn each_side_of_a_split_continues_the_recovery_of_its_tenants() {
         for (partition, remaining) in [(0, b"behind:2"), (1, b"behind:1")] {
-            let mut store = restored(true);
-            let (mut batch, split) = move_of_acme(&mut store).expect("a split");
-            if partition == 1 {
-                split.stage_child(&mut batch);
-            }
-            commit(&mut store, &batch);
-            sweep(&mut store);
+            let mut store = side_of_move(partition);
+            sweep(&mut store, &Erased::default());
 
             let txn = read(&mut store);
             assert_eq!(Table::Recovery.keys(&txn, b"", 10).expect("readable"), [remaining]);

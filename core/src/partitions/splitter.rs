@@ -42,8 +42,7 @@ impl Splitter {
             return self.unfinished.take_if(|_| has_ended).map(|_| SplitStep::End);
         }
 
-        // If the layout gives this partition other tenants than it has, a journal is missing.
-        let is_complete = layout.tenants_of(self.partition).as_ref() == Some(&self.tenants);
+        let is_complete = layout.explains(self.partition, &self.tenants);
         let request = layout.grow_to(partitions)?;
         (is_complete && request.parent == self.partition).then_some(SplitStep::Request(request))
     }

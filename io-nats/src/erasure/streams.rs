@@ -129,7 +129,7 @@ pub async fn forget_consumers(
     for stream in PlatformStream::ALL {
         for ConsumerInfo { name, config, .. } in consumers(broker, stream).await? {
             let metadata = |key: &str| config.metadata.get(key).map(String::as_str).unwrap_or_default();
-            // A range of hashes names the tenants that it does not have, and keeps them.
+            // A range of hashes names the tenants that it does not have. Its runner replaces that consumer.
             let tenants = metadata(TENANTS_METADATA);
             let names_tenant =
                 !tenants.starts_with('#') && tenants.split_whitespace().any(|listed| listed == token);

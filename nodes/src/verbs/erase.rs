@@ -1,7 +1,7 @@
 //! `cloudlysis tenant erase`: removes all data of a tenant from the nodes and streams.
 //!
 //! ```text
-//! record the erasure ─► nodes remove the rows, and report it ─► purge the messages ─► remove the placement
+//! record the erasure ─► nodes remove the rows, and report it ─► purge the messages ─► remove its id from the placement and the journals
 //! ```
 //!
 //! Each step can be repeated. If the verb is interrupted, run it again: it continues.
@@ -10,6 +10,7 @@ use super::tenant::open;
 use super::{VerbError, print, progress};
 use crate::cli::Erase;
 use cloudlysis_core::erasure::ErasureId;
+use cloudlysis_core::journal::stream::JournalName;
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::placement::read_tenant;
 use cloudlysis_core::wire::id::TenantId;
@@ -22,6 +23,7 @@ use cloudlysis_io_nats::erasure::{
     Bucket, Erasure, ErasureError, Report, Reports, copies, forget_consumers, messages_of, readers, replicas,
 };
 use cloudlysis_io_nats::versions;
+use cloudlysis_io_nats::journal;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -204,6 +206,7 @@ impl Run {
         // If the user may not list streams, the copies are not reported.
         let copies = copies(&self.broker).await.unwrap_or_default();
         let unfinished = nodes.iter().filter(|node| node.report.removed.is_none()).count();
+        let splitting = self.forget_in_journals(unfinished).await?;
         if self.json {
             let nodes: Vec<Value> = nodes.iter().map(|node| node.to_json(Reports::Removed)).collect();
             let response = json!({
@@ -211,7 +214,7 @@ impl Run {
                 "erasure": self.erasure.as_str(),
                 "reason": record.reason,
                 "began_at": record.began_at,
-                "finished": unfinished == 0,
+                "finished": unfinished == 0 && splitting.is_none(),
                 "nodes": nodes,
                 "purged": streams,
                 "was_placed": was_placed,
@@ -230,7 +233,24 @@ impl Run {
             }
             print_remaining_data(&copies, &tables);
         }
-        if unfinished > 0 { Err(VerbError::Unfinished { nodes: unfinished }) } else { Ok(()) }
+        if unfinished > 0 {
+            return Err(VerbError::Unfinished { nodes: unfinished });
+        }
+        splitting.map_or(Ok(()), |journal| Err(VerbError::StillSplitting(journal)))
+    }
+
+    /// The journals follow the stores, so they keep the id while a node is unfinished. Returns one that keeps it for its split.
+    async fn forget_in_journals(&self, unfinished_nodes: usize) -> Result<Option<JournalName>, VerbError> {
+        if unfinished_nodes > 0 {
+            return Ok(None);
+        }
+
+        let erased = [self.erasure.clone()].into_iter().collect();
+        let splitting = journal::forget_tenants(&self.broker, &erased).await?;
+        if let Some(journal) = splitting {
+            progress(&format!("journal {journal} names the tenant: repeat this command after its split"));
+        }
+        Ok(splitting)
     }
 
     /// The tables whose sinks have not removed the rows. A sink that is absent for long is not awaited.

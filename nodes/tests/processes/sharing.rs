@@ -8,6 +8,8 @@ use crate::world::{Fleet, Node, World};
 use cloudlysis_core::wire::stream::{OWNER_METADATA, PlatformStream};
 use cloudlysis_io_nats::erasure::consumers;
 use cloudlysis_io_nats::journal::{self, Journal};
+use cloudlysis_io_nats::store::{HeedStore, MapSize};
+use cloudlysis_io_sim::search::rows_with;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
 use serde_json::{Value, json};
@@ -140,6 +142,62 @@ pub(crate) async fn runners_share_partitions_that_are_split_under_load(world: Wo
         assert_eq!(code, expected, "{output}");
     }
     a_backup_has_all_partitions(&world, &fleet, runners, &addresses).await;
+}
+
+pub(crate) async fn no_journal_names_a_tenant_that_was_moved_and_erased(world: World) {
+    let fleet = Fleet::start(&world).await;
+    let shop = fleet.gateway.shop();
+    add_stock(&shop).await;
+    let mut runner = sharing_runner(&world, &fleet, "runner-0", &[]).await;
+    owners_become(&world, &[1]).await;
+
+    let url = world.broker_url();
+    let broker = world.broker().await;
+    let expect = async |arguments: &[&str]| {
+        let (code, output) = run(&world, &[arguments, &["--broker", &url]].concat()).await;
+        assert_eq!(code, 0, "{arguments:?}: {output}");
+    };
+
+    // After the first erasure, partition 0 has all tenants again. The second id is also in the range of a later split.
+    for (tenant, splits) in [("acme", false), ("wayne", true)] {
+        expect(&["tenant", "move", tenant]).await;
+        if splits {
+            expect(&["partition", "split", "0"]).await;
+        }
+        expect(&["tenant", "erase", tenant, "--reason", "it has left", "--yes"]).await;
+
+        eventually("no journal and no consumer has the id", async || {
+            let mut found = format!("{:?}", journal::layouts(&broker).await.expect("the journals"));
+            for stream in PlatformStream::ALL {
+                found += &format!("{:?}", consumers(&broker, stream).await.expect("consumers"));
+            }
+            if found.contains(tenant) { Err(found) } else { Ok(()) }
+        })
+        .await;
+
+        shop.accepted(&Command::place("globex", &format!("o-{splits}"))).await;
+        shop.order_becomes("globex", &format!("o-{splits}"), "shipped").await;
+    }
+
+    // An empty disk gets all that the journals have.
+    stop(&mut runner).await;
+    let mut runner = sharing_runner(&world, &fleet, "empty", &[]).await;
+    owners_become(&world, &[4]).await;
+    stop(&mut runner).await;
+
+    let stores = std::fs::read_dir(world.data("empty"))
+        .expect("a folder")
+        .map(|entry| entry.expect("an entry").path());
+    let stores = Vec::from_iter(stores.filter(|path| path.is_dir()));
+    assert_eq!(stores.len(), 4);
+    for folder in stores {
+        let store = HeedStore::open(&folder, MapSize::default()).expect("no process uses the store");
+        let has_id = |row: &str| row.contains("acme") || row.contains("wayne");
+        assert_eq!(
+            store.snapshots().read(|txn| rows_with(txn, &has_id)).expect("a snapshot"),
+            Ok(Vec::new())
+        );
+    }
 }
 
 async fn operators_reach_each_partition(world: &World, gateway: &Node, runners: &[Node]) {

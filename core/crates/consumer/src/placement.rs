@@ -47,18 +47,29 @@ pub enum Tenants {
     All,
     /// Only these tenants.
     Of(Arc<BTreeSet<TenantId>>),
-    /// What a split has left of all tenants.
+    /// What a split has left of all tenants. After erasures it can be all of them again. It stays a range then, because the
+    /// consumers of other partitions may still name the erased tenants.
     Hashed(Arc<HashRange>),
 }
 
 impl Tenants {
-    /// The tenants that were not erased.
+    /// The same without the names of erased tenants. One that had moved is in its range again, where it is skipped like any other.
     #[must_use]
     pub fn without(&self, erased: &Erased) -> Self {
         match self {
-            Self::All | Self::Hashed(_) => self.clone(),
+            Self::All => Self::All,
+            Self::Hashed(range) => Self::Hashed(Arc::new(range.without(erased))),
             Self::Of(names) => names.iter().filter(|name| !erased.has(name)).cloned().collect(),
         }
+    }
+
+    /// The tenants whose ids are in its text form.
+    pub fn named(&self) -> impl Iterator<Item = &TenantId> {
+        let own = match self {
+            Self::Of(tenants) => Some(tenants.iter()),
+            Self::All | Self::Hashed(_) => None,
+        };
+        own.into_iter().flatten().chain(self.moved())
     }
 
     /// Whether a tenant belongs to the partition.
@@ -88,7 +99,7 @@ impl Tenants {
             return Some(Self::All);
         }
         if let Some(range) = text.strip_prefix('#') {
-            return HashRange::decode(range).map(Self::from);
+            return HashRange::decode(range).map(|range| Self::Hashed(Arc::new(range)));
         }
         let tenants: Option<BTreeSet<TenantId>> = text.split_whitespace().map(TenantId::from_token).collect();
         tenants.map(|tenants| Self::Of(Arc::new(tenants)))
@@ -99,6 +110,7 @@ impl Tenants {
     pub fn lacking_in(&self, other: &Self) -> Option<String> {
         match (self, other) {
             (_, Self::All) => None,
+            (Self::All, Self::Hashed(other)) if other.includes(&HashRange::ALL) => None,
             (Self::Hashed(range), Self::Hashed(other)) if other.includes(range) => None,
             (Self::All | Self::Hashed(_), _) => Some(self.to_string()),
             (Self::Of(tenants), _) => {

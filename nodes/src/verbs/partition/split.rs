@@ -147,10 +147,9 @@ async fn check_tenants(
     layout: &Layout,
     deadline: Instant,
 ) -> Result<(), VerbError> {
-    let expected = layout.tenants_of(parent.partition);
     let recorded = recorded_tenants(broker, parent, deadline).await?;
 
-    match recorded.filter(|tenants| expected.as_ref() != Some(tenants)) {
+    match recorded.filter(|tenants| !layout.explains(parent.partition, tenants)) {
         Some(tenants) => Err(VerbError::Conflict(format!(
             "partition {} has {tenants}, which the journals do not explain: its runners have a --placement, or the journal of \
              another partition is missing",

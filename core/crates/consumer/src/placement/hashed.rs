@@ -9,6 +9,7 @@
 //! A partition always keeps the beginning of its range. The hash is part of the stored format, and never changes.
 
 use super::{Tenants, tenant_list};
+use crate::erasure::Erased;
 use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::wire::id::TenantId;
 use sha2::{Digest, Sha256};
@@ -29,7 +30,7 @@ fn hash(tenant: &TenantId) -> u32 {
 }
 
 impl HashRange {
-    const ALL: Self = Self { first: 0, last: u32::MAX, moved: BTreeSet::new() };
+    pub(super) const ALL: Self = Self { first: 0, last: u32::MAX, moved: BTreeSet::new() };
 
     fn covers(&self, tenant: &TenantId) -> bool {
         (self.first..=self.last).contains(&hash(tenant))
@@ -37,6 +38,11 @@ impl HashRange {
 
     pub(super) fn has(&self, tenant: &TenantId) -> bool {
         self.covers(tenant) && !self.moved.contains(tenant)
+    }
+
+    pub(super) fn without(&self, erased: &Erased) -> Self {
+        let moved = self.moved.iter().filter(|tenant| !erased.has(tenant));
+        Self { moved: moved.cloned().collect_tree(), ..*self }
     }
 
     /// The part of it between two hashes.

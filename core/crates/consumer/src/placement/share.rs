@@ -3,6 +3,7 @@
 //! A projection node has this row only to finish removing the views of a tenant that has moved.
 
 use super::Tenants;
+use crate::erasure::Erased;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::json;
 use cloudlysis_machine::store::{ReadTxn, Table, WriteBatch};
@@ -37,6 +38,19 @@ impl Share {
             table: Table::Meta,
             detail: "the tenants of the partition".to_owned(),
         })
+    }
+
+    /// Removes the ids of erased tenants from the row.
+    ///
+    /// # Errors
+    /// If the row cannot be read.
+    pub fn erase_names(erased: &Erased, txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<(), Halt> {
+        let share = Self::read(txn)?;
+        let tenants = share.tenants.without(erased);
+        if tenants != share.tenants {
+            Self { tenants, ..share }.stage(batch);
+        }
+        Ok(())
     }
 
     pub fn stage(&self, batch: &mut WriteBatch) {

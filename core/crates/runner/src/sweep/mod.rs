@@ -188,20 +188,23 @@ impl Sweep {
 
     /// The first stage for the erasures and the split that this store has not finished. `None` if there are none.
     pub fn of(erased: &Erased, txn: &dyn ReadTxn) -> Result<Option<Self>> {
+        // A split can write the id of a tenant after its erasure, and earlier releases have left it.
+        let Share { tenants, has_foreign_rows } = Share::read(txn)?;
+        let named = Vec::from_iter(tenants.named().map(ErasureId::of));
+
         let mut unfinished = Vec::new();
         for erasure in erased.iter() {
-            if txn.get(Table::Meta, &finished(erasure))?.is_none() {
+            if named.contains(erasure) || txn.get(Table::Meta, &finished(erasure))?.is_none() {
                 unfinished.push(erasure.clone());
             }
         }
 
-        let Share { tenants, has_foreign_rows } = Share::read(txn)?;
         if unfinished.is_empty() && !has_foreign_rows {
             return Ok(None);
         }
 
         let mut sweep = Self::new(Stage::MachineStopped, unfinished.into_iter().collect());
-        sweep.tenants.kept = has_foreign_rows.then_some(tenants);
+        sweep.tenants.kept = has_foreign_rows.then(|| tenants.without(erased));
         Ok(Some(sweep))
     }
 
@@ -251,6 +254,7 @@ impl Sweep {
             }
             Search::Members => {
                 erase_members(&self.tenants.erased, txn, batch)?;
+                Share::erase_names(&self.tenants.erased, txn, batch)?;
                 false
             }
         };
