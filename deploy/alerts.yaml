@@ -129,7 +129,7 @@ groups:
         expr: max(cloudlysis_erasure_held_age_seconds) > 7 * 86400
         labels: { severity: warning }
         annotations:
-          summary: "A saga instance has data of an aggregate a week after its erasure. See `cloudlysis erasure ls --unfinished`."
+          summary: "The erasure of an aggregate has waited for a saga instance for a week. See `cloudlysis erasure ls --unfinished`."
           dashboard: /d/cloudlysis?viewPanel=22
       # The other causes for which sagas wait have their own rules: see docs/operations/repair.md.
       - alert: CloudlysisSagasStuck

@@ -12,9 +12,6 @@ pub type Expected = (Kind, Scenario, u64);
 
 /// The expected failures. A test fails if one of them no longer occurs, and prints a new seed if only this world has changed.
 pub const EXPECTED: &[Expected] = &[
-    (Kind::RestoredCallsAgain, Scenario::Disaster, 483),
-    (Kind::ResultChanges, Scenario::Cluster, 13_748),
-    (Kind::ErasedInLane, Scenario::Cluster, 10_568),
 ];
 
 impl Kind {

@@ -416,6 +416,8 @@ pub const MUTANTS: &[Mutant] = &[
     rare(faults::RUNNER_ERASURE_SKIPS_OUTBOX, Scenario::Network, &[invariants::ERS_3]),
     of_generated(faults::SAGA_READ_LACKS_SOURCE, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_CHILD_LACKS_SOURCES, Scenario::Calm, &[invariants::ERS_3]),
+    of_generated(faults::RUNNER_ERASURE_SKIPS_REMOVALS, Scenario::Calm, &[invariants::ERS_4]),
+    of_generated(faults::SAGA_CHILD_LACKS_ERASURE, Scenario::Calm, &[invariants::ERS_4]),
     of_generated(faults::SAGA_CHILD_GETS_TYPES, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::RUNNER_ERASURE_SKIPS_RECEIVERS, Scenario::Calm, &[invariants::ERS_3]),
     of_generated(faults::SAGA_RESULT_LACKS_SOURCES, Scenario::Calm, &[invariants::ERS_3]),

@@ -58,6 +58,50 @@ pub(crate) async fn a_claim_that_follows_its_erasure_is_deleted(world: World) {
     }
 }
 
+const REMOVAL: &str = "
+saga: removal
+correlate: { customer.erased: event.aggregate_id }
+starts_on: [customer.erased]
+on_event:
+  customer.erased: { state: {} }
+  signal.removed: { complete: true }
+";
+
+pub(crate) async fn an_erasure_is_unfinished_until_the_saga_that_it_has_started_completes(world: World) {
+    let app = with_unique_addresses(&world);
+    std::fs::write(app.join("sagas/removal.yaml"), REMOVAL).expect("written");
+    let mut node = world.dev_of(&app, "data").await;
+    node.shop().accepted(&register("anna", ADDRESS)).await;
+
+    let (code, report) = erase(&world, &node, &[]).await;
+    assert_eq!((code, &report["clean"]), (Some(0), &json!(false)), "{report}");
+    assert_eq!(
+        report["instances"],
+        json!([{ "saga": "removal", "correlation": "anna", "reason": "removal_open" }])
+    );
+
+    node.kill();
+    node.restart().await;
+    node.ready().await;
+    let unfinished = async || node.run(&world, "erasure", &["ls", "--unfinished"]).await.1;
+    let operate = async |arguments: &[&str]| {
+        let (code, output) = node.run_for_acme(&world, "saga", arguments).await;
+        assert_eq!(code, Some(0), "{output}");
+    };
+    assert!(unfinished().await.contains("saga removal anna: not clean"));
+
+    operate(&["kill", "removal", "anna", "--reason", "a mistake"]).await;
+    assert!(unfinished().await.contains("cloudlysis saga restart"));
+
+    operate(&["restart", "removal", "anna", "--reason", "it must run"]).await;
+    operate(&["signal", "removal", "anna", "removed"]).await;
+    eventually("the erasure is clean", async || {
+        let listed = unfinished().await;
+        if listed.is_empty() { Ok(()) } else { Err(listed) }
+    })
+    .await;
+}
+
 pub(crate) async fn a_saved_list_erases_again_what_a_restore_has_brought_back(mut world: World) {
     let app = with_unique_addresses(&world);
     let mut node = world.dev_of(&app, "data").await;

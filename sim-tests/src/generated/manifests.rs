@@ -40,6 +40,9 @@ pub(crate) const CORRECTED_LEVEL: u64 = 2;
 /// The streams show how their instances have finished, or which of their messages came first.
 pub(crate) const RACING_SAGAS: [&str; 4] = ["dues", "trial", "locker", "permit"];
 
+/// The saga that `erased` starts, and its descendants. Their instances have the id of the item.
+pub(crate) const REMOVALS: [&str; 3] = ["removal", "removal_part", "removal_step"];
+
 const APP: &str = "app: generated\negress: ['127.0.0.1:7070', 'healthy.example:80', 'broken.example:80']\n";
 
 /// Without it, the payloads that start sagas have no type.
@@ -92,6 +95,10 @@ fn paths_of_addresses(shape: &Shape) -> Vec<SourceFile> {
         files.push(fixed!("projections/places.yaml"));
         files.push(fixed!("projections/profiles.yaml"));
         files.push(fixed!("projections/kept.yaml"));
+    }
+    if shape.has(Feature::Removals) {
+        files.push(fixed!("sagas/removal.yaml"));
+        files.extend([fixed!("sagas/removal_part.yaml"), fixed!("sagas/removal_step.yaml")]);
     }
     if shape.has(Feature::RowReads) {
         let work = "read: { view: people, id: = event.aggregate_id }";

@@ -93,6 +93,8 @@ cloudlysis_machine::named_enum! {
         UncheckedSignals = "unchecked-signals",
         /// The broker reports its outages, as a cluster does. Some timers have a `grace` of their own.
         GracePeriods = "grace-periods",
+        /// With `Erasures`: `erased` starts a saga, whose descendants outlast it.
+        Removals = "removals",
     }
 }
 

@@ -4,6 +4,8 @@
 //! run. The workflow streams and the ledger of a runner for effects may have an address, as the report of an erasure says.
 //!
 //! The same search checks INV-SAGA-26: no saga has the payload of a message whose version was taken.
+//!
+//! It also checks INV-ERS-4, with the rows of the sagas that `erased` starts.
 
 use super::logs::{Logs, subject_of};
 use super::rows::unreadable;
@@ -11,7 +13,7 @@ use super::{End, Turn, Violation};
 use crate::findings::{Findings, Kind};
 use crate::generated::Feature;
 use crate::generated::changes::ID_SUFFIX;
-use crate::generated::manifests::ITEM;
+use crate::generated::manifests::{ITEM, REMOVALS};
 use crate::generated::requests::{self, Request};
 use crate::node_id::NodeId;
 use crate::plan::WorldPlan;
@@ -19,7 +21,7 @@ use cloudlysis_core::aggregate::{AggregateKey, Record};
 use cloudlysis_core::manifest::CLAIMS;
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::runner::erasure_report::remains;
-use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::saga::{Instance, Status, keys};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::keys::compose;
 use cloudlysis_core::wire::stream::PlatformStream;
@@ -43,6 +45,11 @@ impl Marked {
         logs: &Logs,
         findings: &mut Findings,
     ) -> Result<(), Violation> {
+        if turn.node == NodeId::Runner && changes.iter().any(is_about_removal) {
+            let mut staying = self.0.iter().filter(|(key, _)| !logs.departed.contains(&key.tenant));
+            staying.try_for_each(|(key, _)| check_removals(&turn.rows, key))?;
+        }
+
         let has_progressed =
             changes.iter().any(|change| change.table == Table::Erasure && change.after.is_none());
         if turn.node != NodeId::Runner || !has_progressed {
@@ -68,6 +75,34 @@ impl Marked {
     }
 }
 
+fn is_about_removal(change: &Change) -> bool {
+    let is_removal =
+        || keys::parse_saga(&change.key).is_some_and(|(_, saga, _)| REMOVALS.contains(&saga.as_str()));
+    change.table == Table::Erasure || (change.table == Table::Saga && is_removal())
+}
+
+/// Checks INV-ERS-4. The first saga must have completed, and the others may have ended in any way.
+fn check_removals(runner: &dyn ReadTxn, erased: &AggregateKey) -> Result<(), Violation> {
+    if !is_reported_clean(runner, erased).map_err(|halt| unreadable(&halt))? {
+        return Ok(());
+    }
+
+    for saga in REMOVALS {
+        let key = keys::saga(&erased.tenant, &saga.parse().expect("a name"), &erased.id);
+        let Some(instance) = Instance::read(runner, &key).map_err(|halt| unreadable(&halt))? else {
+            continue;
+        };
+
+        let may_end_so =
+            instance.status == Status::Completed || (instance.status.is_final() && saga != REMOVALS[0]);
+        if !may_end_so || instance.has_work_in_flight() {
+            let detail = format!("{} is reported as clean beside {instance:?}", key.escape_ascii());
+            return Err(Violation::new(invariants::ERS_4, detail));
+        }
+    }
+    Ok(())
+}
+
 fn forgotten_items(plan: &WorldPlan) -> impl Iterator<Item = (AggregateKey, String)> {
     let all = requests::draw(&plan.shape, plan.tenants).into_iter();
     all.filter(|request| request.key == requests::FORGET).map(|Request { tenant, entity, .. }| {
@@ -78,7 +113,7 @@ fn forgotten_items(plan: &WorldPlan) -> impl Iterator<Item = (AggregateKey, Stri
 
 fn is_reported_clean(runner: &dyn ReadTxn, key: &AggregateKey) -> Result<bool, Halt> {
     let left = remains(runner, &key.tenant, &(key.kind.clone(), key.id.clone()), 1)?;
-    Ok(left.changed_at.is_some() && !left.is_pending && left.instances.is_empty())
+    Ok(left.changed_at.is_some() && left.is_empty())
 }
 
 /// Whether this row is a response that a recovery keeps, because a dead letter may still need it.

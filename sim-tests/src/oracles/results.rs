@@ -66,6 +66,7 @@ impl Results {
             let instance = change.after.as_deref().and_then(|row| Instance::decode(row).ok());
             if let Some(instance) = instance.filter(|instance| instance.status.is_final())
                 && let Some(seq) = start_of(&instance)
+                && !is_later_run_of_message(turn, &instance, seq)
             {
                 let progress = Progress::Started { status: instance.status, result: instance.result };
                 self.finished.entry(change.key.clone()).or_default().insert(seq, progress);
@@ -101,6 +102,15 @@ impl Results {
         }
         Ok(())
     }
+}
+
+/// Whether an earlier event of the same message has started a run too. Callers get the result of that one.
+fn is_later_run_of_message(turn: &Turn<'_>, instance: &Instance, seq: u64) -> bool {
+    let cause = instance.began_with.as_ref().map_or("", |start| &start.cause);
+    let is_later_event = |message: EventMessage| {
+        message.events.len() > 1 && !cause.ends_with(&format!("/{}", message.version))
+    };
+    instance.earlier_runs() > 0 && message_at(turn, seq).is_some_and(is_later_event)
 }
 
 /// What a caller gets who asks for the result of the event with this sequence.

@@ -11,14 +11,15 @@ use cloudlysis_core::consumer::ConsumerStatus;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, KeyFilter};
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::registry::invariants;
+use cloudlysis_core::runner::erasure_report::{Reason, UnerasedInstance, unerased};
 use cloudlysis_core::runner::{Runner, Source};
-use cloudlysis_core::saga::{Instance, Status, keys};
+use cloudlysis_core::saga::{Instance, Status, WorkState, keys};
 use cloudlysis_core::schedules::Row;
 use cloudlysis_core::store::count_prefix;
 use cloudlysis_core::wire::id::Name;
 use cloudlysis_core::wire::stream::{ConsumerName, ConsumerRole, PlatformStream};
 use cloudlysis_core::wire::subject::Route;
-use cloudlysis_core::{Invariant, ReadTxn, Table};
+use cloudlysis_core::{Halt, Invariant, ReadTxn, Table};
 use cloudlysis_io_sim::node::{NodeMachine, SimNode};
 
 /// How often this is checked.
@@ -244,6 +245,22 @@ fn check_node<M: NodeMachine>(id: NodeId, node: &SimNode<M>) -> Result<(), Viola
     node.check().map_err(|halt| Violation::of_halt(id, &halt))
 }
 
+/// The number of removals that stay listed until their retention ends, because they or a step of theirs did not succeed.
+fn failed_removals(rows: &dyn ReadTxn) -> Result<u64, Halt> {
+    let mut failed = 0;
+    for UnerasedInstance { instance: (tenant, saga, id), reason, .. } in
+        unerased(rows, None, b"", usize::MAX)?
+    {
+        let instance = Instance::read(rows, &keys::saga(&tenant, &saga, &id))?;
+        let has_failed = instance.is_some_and(|instance| {
+            instance.status != Status::Completed
+                || instance.works.iter().any(|work| work.state != WorkState::Done)
+        });
+        failed += u64::from(reason == Reason::RemovalFailed && has_failed);
+    }
+    Ok(failed)
+}
+
 /// Checks INV-SAGA-11: an instance that has not finished, although nothing else is open. When the time is over, the result
 /// is reported, and instances that compensate come first. Before that it only means "check again", so any instance will do.
 fn unfinished_saga(node: &SimNode<Runner>, is_overdue: bool) -> Option<(Invariant, String)> {
@@ -252,7 +269,8 @@ fn unfinished_saga(node: &SimNode<Runner>, is_overdue: bool) -> Option<(Invarian
     }
 
     let rows = node.store.committed();
-    let has_erasure = count_prefix(&rows, Table::Erasure, b"", 1) != Ok(0);
+    let has_erasure =
+        count_prefix(&rows, Table::Erasure, b"", u64::MAX).map_err(Halt::from) != failed_removals(&rows);
     let mut open = has_erasure.then(|| (invariants::LIVE_1, "an erasure has not finished".to_owned()));
     for (key, row) in rows.table(Table::Saga) {
         let problem = match Instance::decode(row) {

@@ -23,8 +23,8 @@ pub(super) const GAUGES: [(&str, f64, &str, &str); 7] = [
     (
         "erasure_held_age_seconds",
         60.0,
-        "an aggregate was erased {} s ago, and a saga instance still has its data",
-        "`cloudlysis erasure ls --unfinished` names the instance. Let it finish, or cancel it.",
+        "an aggregate was erased {} s ago, and a saga instance still has its data, or has not removed it elsewhere",
+        "`cloudlysis erasure ls --unfinished` names the instance, and what ends the wait.",
     ),
     ("view_lag_seconds", 60.0, "a view is {} s behind", "`cloudlysis view ls` shows which one."),
     (

@@ -12,6 +12,7 @@ use cloudlysis_backends::admin::messages::erasures::{
 };
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::Wall;
+use cloudlysis_core::runner::erasure_report::Reason;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -191,7 +192,8 @@ impl Report {
     }
 
     fn sagas(&self) -> Vec<Place> {
-        let Some(ErasureRemains { is_searching, instances, changed_at, is_in_journal, .. }) = &self.runner
+        let Some(ErasureRemains { is_searching, instances, dead_letters, changed_at, is_in_journal, .. }) =
+            &self.runner
         else {
             let remedy =
                 "sagas were not checked: that needs a runner behind --node, and the right `saga.list`";
@@ -200,12 +202,28 @@ impl Report {
         let searched_at =
             self.deleted_at().filter(|_| !is_searching).map(|at| changed_at.map_or(at, |at| at.0));
 
-        let unerased = |InstanceWithData { saga, correlation }: &InstanceWithData| {
-            let remedy = "it keeps its data until it, its calls and its dead letters have ended: `cloudlysis saga why` shows what it waits for";
+        let unerased = |InstanceWithData { saga, correlation, reason }: &InstanceWithData| {
+            let remedy = match reason {
+                Reason::HasData => {
+                    "it keeps its data until it, its calls and its dead letters have ended: `cloudlysis saga why` shows what it waits for"
+                }
+                Reason::RemovalOpen => {
+                    "the erasure has started it, and it has not completed: `cloudlysis saga why` or `cloudlysis dlq ls` shows what it waits for"
+                }
+                Reason::RemovalFailed => {
+                    "the erasure has started it, and it was killed or compensated, or a step has failed after its end: correct the cause, and use `cloudlysis saga restart`"
+                }
+            };
             Place::listed(format!("saga {saga} {correlation}"), None, remedy)
         };
-        let name = if instances.is_empty() { "sagas" } else { "other sagas" };
-        let mut places: Vec<Place> = instances.iter().map(unerased).collect();
+        let dead_letter = |key: &String| {
+            let remedy = "it may have the data: `cloudlysis dlq replay` or `cloudlysis dlq discard` ends it";
+            Place::listed(format!("dead letter {key}"), None, remedy)
+        };
+
+        let mut places =
+            Vec::from_iter(instances.iter().map(unerased).chain(dead_letters.iter().map(dead_letter)));
+        let name = if places.is_empty() { "sagas" } else { "other sagas" };
         let remedy = if *is_searching {
             "the runner has not searched its sagas yet, waits for an earlier read or message, or does not respond"
         } else {

@@ -72,7 +72,7 @@ pub use entry::{Body, Destination, Entry, Origin, Row, Target, WorkRef, instance
 pub use given_up::{COMMAND_FAILED, GivenUp};
 pub use rows::{PageRequest, RowsPage, RowsPart, lanes_of_rows};
 pub use stored::{for_each_entry, restored_dead_letter};
-pub use unsettled::{has_unsettled, last_position};
+pub use unsettled::{has_unsettled, last_position, unsettled_lanes};
 
 use cloudlysis_consumer::consumer::MessageFingerprint;
 use cloudlysis_machine::attempts::Attempts;

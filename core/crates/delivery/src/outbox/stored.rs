@@ -4,7 +4,7 @@ use super::{Entry, Row};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_machine::{ReadTxn, Result, Table, json};
 
-fn entry_in(body: &[u8]) -> Result<Entry> {
+pub(super) fn entry_in(body: &[u8]) -> Result<Entry> {
     json::decode(body).map_err(|error| Table::DeadLetter.corrupt(error))
 }
 

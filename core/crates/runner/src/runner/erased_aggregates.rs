@@ -8,25 +8,29 @@
 //! One pass searches for all pending aggregates together. The index of sources gives it their instances. It reads the dead
 //! letters twice, because messages can move between them and the instances meanwhile.
 //!
-//! An unerased instance loses its data when it has finished. Until then it is checked again whenever something ends.
+//! An unerased instance loses its data when it has finished. Until then it is checked again whenever something ends. So are
+//! the [removals](crate::saga::removals), at the end of each pass.
 //!
 //! Durable: `erasure`, and the sequence of each `erased` in `saga_forgotten`.
 //! Lost on purpose: the progress of a pass. It begins again after a start.
 //!
 //! - INV-ERS-3: after the erasure of an aggregate, no store has its data, and other aggregates keep theirs.
+//! - INV-ERS-4: an erasure is not clean while a saga that it has started is open, or a descendant of that saga.
 //!
 //! Limits: `ROWS_MAX` rows in one step, and `AGGREGATES_MAX` aggregates in one pass. The pause after a pass is
 //! `PAUSE_FACTOR` times as long as the pass.
 
-use super::Cx;
-use super::erasure_report::{Times, UnerasedInstance, unerased};
+use super::erasure_report::{Times, UnerasedInstance, with_data};
 use super::registry::faults;
 use super::route::correlate::deliver_stored_to_saga;
+use super::{Cx, Input, Runner};
 use crate::pass::Pass;
+use crate::saga::correlate::is_start;
 use crate::saga::index::lookup::{Found, Lookup};
 use crate::saga::instance::compressed;
 use crate::saga::keys::{self, Source};
 use crate::saga::recovery::erase_kept_messages;
+use crate::saga::removals::{Progress, REMOVALS};
 use crate::saga::sources::rows as source_rows;
 use crate::saga::store::{earlier_runs, erase};
 use crate::saga::{Incoming, Instance, InstanceKey, Sagas, Sources, cause_of};
@@ -39,6 +43,7 @@ use cloudlysis_machine::wire::id::{Name, TenantId};
 use cloudlysis_machine::wire::keys::parse_named;
 use cloudlysis_machine::wire::subject::Route;
 use cloudlysis_machine::{CollectTree, InjectedFaults, Mono, Now, ReadTxn, Result, StoreCx, Table, Wall};
+use cloudlysis_manifest::manifest::Trigger;
 use std::collections::BTreeSet;
 
 const ROWS_MAX: usize = 64;
@@ -54,6 +59,8 @@ const DELAY_MS: u64 = 250;
 /// When the next step is due, and what the running pass searches for.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Erasures {
+    /// How long a failed removal stays listed.
+    retention_ms: u64,
     pass: Pass,
     search: Option<Search>,
     /// No pass begins before this time.
@@ -78,6 +85,8 @@ struct Search {
     after: Vec<u8>,
     /// The time of the oldest erasure whose instance had to stay.
     unerased_since: Option<Wall>,
+    /// A removal may be deferred. Nothing says when it no longer is.
+    awaits_deferred: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,12 +95,13 @@ enum Stage {
     Instances,
     DeadLettersAgain,
     Unerased,
+    Removals,
 }
 
 impl Erasures {
-    pub(super) fn recover(txn: &dyn ReadTxn) -> Result<Self> {
+    pub(super) fn recover(retention_ms: u64, txn: &dyn ReadTxn) -> Result<Self> {
         let has_rows = Table::Erasure.has_any(txn, b"")?;
-        Ok(Self { pass: Pass::new(has_rows), has_rows, ..Self::default() })
+        Ok(Self { retention_ms, pass: Pass::new(has_rows), has_rows, ..Self::default() })
     }
 
     pub(super) const fn deadline(&self) -> Option<Mono> {
@@ -142,7 +152,7 @@ impl Erasures {
         self.has_rows = Table::Erasure.has_any(txn, b"")?;
         self.unerased_since = search.unerased_since;
         self.pass = Pass::default();
-        if self.needs_pass {
+        if self.needs_pass || search.awaits_deferred {
             self.check_again(now);
         }
         Ok(())
@@ -166,6 +176,7 @@ impl Erasures {
             }
             Stage::Instances => search.search_instances(now, sagas, cx)?,
             Stage::Unerased => search.erase_unerased(now, sagas, cx)?,
+            Stage::Removals => search.check_removals(now, self.retention_ms, sagas.settings.faults, cx)?,
         };
         if !has_more {
             search.after.clear();
@@ -173,7 +184,8 @@ impl Erasures {
                 Stage::DeadLetters => Stage::Instances,
                 Stage::Instances => Stage::DeadLettersAgain,
                 Stage::DeadLettersAgain => Stage::Unerased,
-                Stage::Unerased => {
+                Stage::Unerased if Table::Erasure.has_any(cx.txn(), keys::REMOVALS)? => Stage::Removals,
+                Stage::Unerased | Stage::Removals => {
                     search.finish(now, sagas.settings.faults, cx)?;
                     return self.end_pass(now, &search, cx.txn());
                 }
@@ -220,6 +232,7 @@ impl Search {
             stage: Stage::Unerased,
             after: Vec::new(),
             unerased_since: None,
+            awaits_deferred: false,
         }
     }
 
@@ -266,7 +279,7 @@ impl Search {
         for key in &self.aggregates {
             cx.delete(Table::Erasure, key);
             if let Some((tenant, kind, id)) = parse_named(keys::ERASED, key) {
-                Times::note_change(now, &tenant, &keys::unerased_of(&tenant, &(kind, id)), injected, cx)?;
+                Times::note_change(now, &keys::unerased_of(&tenant, &(kind, id)), injected, cx)?;
             }
         }
         Ok(())
@@ -392,8 +405,11 @@ impl Search {
                 DeadLetters::search(cx.txn(), key, |_, row| {
                     let message = Incoming::decode(row).ok();
                     let is_erased = |source: &Source| self.is_erased(&tenant, source);
-                    has_others |=
-                        !message.as_ref().is_some_and(|message| erase::is_event_of(message, is_erased));
+                    // The start of a removal is work that must still be done.
+                    let is_needless = |message: &Incoming| {
+                        erase::is_event_of(message, is_erased) && message.erasure().is_none()
+                    };
+                    has_others |= !message.as_ref().is_some_and(is_needless);
                     message.iter().for_each(|message| message.add_sources_to(&mut sources));
                     None::<()>
                 })?;
@@ -413,8 +429,8 @@ impl Search {
 
     /// Removes the data of the next unerased instances that have finished. Returns whether there were any.
     fn erase_unerased(&mut self, now: Now, sagas: &mut Sagas, cx: &mut Cx<'_>) -> Result<bool> {
-        let page = unerased(cx.txn(), None, &self.after, ROWS_MAX)?;
-        for UnerasedInstance { position, instance: (tenant, saga, correlation), erased_at } in &page {
+        let page = with_data(cx.txn(), keys::UNERASED, &self.after, ROWS_MAX)?;
+        for UnerasedInstance { position, instance: (tenant, saga, correlation), erased_at, .. } in &page {
             self.after.clone_from(position);
 
             let key = (tenant, saga, correlation);
@@ -422,17 +438,57 @@ impl Search {
             let is_blocked = DeadLetters::of_instance(cx.txn(), key)?.is_some();
             if !is_blocked && sagas.instances.erase_source(now, key, &sagas.definitions, hash, cx)? {
                 cx.delete(Table::Erasure, position);
-                Times::note_change(now, tenant, position, sagas.settings.faults, cx)?;
+                Times::note_change(now, position, sagas.settings.faults, cx)?;
                 continue;
             }
 
             if erased_at.is_none() {
-                Times::note_change(now, tenant, position, sagas.settings.faults, cx)?;
+                Times::note_change(now, position, sagas.settings.faults, cx)?;
             }
-            let erased_at = erased_at.unwrap_or(now.wall);
-            self.unerased_since = Some(self.unerased_since.map_or(erased_at, |oldest| oldest.min(erased_at)));
+            self.note_unfinished(erased_at.unwrap_or(now.wall));
         }
         Ok(!page.is_empty())
+    }
+
+    /// Deletes the rows of the next removals that have ended. Returns whether there were any rows.
+    fn check_removals(
+        &mut self,
+        now: Now,
+        retention_ms: u64,
+        injected: InjectedFaults,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<bool> {
+        let mut has_rows = false;
+        for row in Table::Erasure.rows(cx.txn(), keys::REMOVALS).after(&self.after.clone()).take(ROWS_MAX) {
+            let (position, row) = row?;
+            let removal = REMOVALS.decode(&row)?;
+            let progress = removal.progress(cx.txn())?;
+
+            // Later runs can keep an instance for ever, so a failure has a retention of its own.
+            let has_expired = progress == Progress::Failed
+                && removal.failed_at.is_some_and(|at| now.wall.ms_since(at) >= retention_ms);
+            // Injected fault: every removal counts as ended.
+            if progress == Progress::Ended
+                || has_expired
+                || injected.has(faults::RUNNER_ERASURE_SKIPS_REMOVALS)
+            {
+                cx.delete(Table::Erasure, &position);
+                Times::note_change(now, &position, injected, cx)?;
+            } else {
+                self.awaits_deferred |= progress == Progress::Deferred;
+                self.note_unfinished(
+                    Times::read(&position, cx.txn())?.map_or(now.wall, |times| times.began_at),
+                );
+            }
+
+            self.after = position;
+            has_rows = true;
+        }
+        Ok(has_rows)
+    }
+
+    fn note_unfinished(&mut self, erased_at: Wall) {
+        self.unerased_since = Some(self.unerased_since.map_or(erased_at, |oldest| oldest.min(erased_at)));
     }
 }
 
@@ -448,7 +504,38 @@ fn deliver_blocked_erasure(all: &Sagas, key: &DeadLetterKey, cx: &mut Cx<'_>) ->
         |subject: &str, body: &[u8]| EventMessage::decode_erasure(subject, body).map(|_| body.to_vec());
     let Some(payload) = DeadLetters::search(cx.txn(), key, erasure)? else { return Ok(()) };
 
-    // If the saga cannot correlate it either, its instances remain unerased.
     let message = ReleasedMessage { payload, headers: Headers::default(), stored_at: None, ..first };
-    sagas.iter().try_for_each(|saga| cause_of(deliver_stored_to_saga(all, saga, &message, cx)).map(drop))
+    sagas.into_iter().for_each(|saga| cx.then(Input::ErasureUnblocked(saga, Box::new(message.clone()))));
+    Ok(())
+}
+
+impl Runner {
+    /// If the saga cannot correlate `erased` either, its instances remain unerased. If it starts on that event, it keeps it as a
+    /// dead letter.
+    pub(super) fn on_erasure_unblocked(
+        &mut self,
+        now: Now,
+        saga: &Name,
+        message: &ReleasedMessage,
+        cx: &mut Cx<'_>,
+    ) -> Result<()> {
+        let Some(cause) = cause_of(deliver_stored_to_saga(&self.sagas, saga, message, cx))? else {
+            return Ok(());
+        };
+        let Some(erasure) = EventMessage::decode_erasure(&message.subject, &message.payload) else {
+            return Ok(());
+        };
+        let Some(key) = DeadLetterKey::events(saga, &message.subject) else { return Ok(()) };
+
+        let EventMessage { tenant, aggregate, id, events, .. } = erasure;
+        let trigger = Trigger::Event { aggregate: aggregate.clone(), event: events[0].kind.clone() };
+        if !self.sagas.definitions.current(saga).is_some_and(|current| is_start(current, &trigger)) {
+            return Ok(());
+        }
+
+        // The id of the instance is unknown, so that of the aggregate stands for it.
+        self.sagas.instances.add_removal((&tenant, saga, &id), &(aggregate, id.clone()), cx);
+        let cause = (!self.is_blocked(Some(&key), cx.txn())?).then_some(cause);
+        self.dead_letter_for_saga(now, (saga, &key), &message.as_new(None), cause, cx)
+    }
 }

@@ -75,6 +75,7 @@ use crate::saga::{Finished, IgnoredStart, Incoming, SagaConfig, Sagas, Settings,
 use crate::schedules::{self, Schedules};
 use crate::timers::{self, Timers};
 use cloudlysis_consumer::consumer::{self, AdmittedDelivery, Checkpoint, Delivery};
+use cloudlysis_consumer::dead_letters::release::ReleasedMessage;
 use cloudlysis_consumer::dead_letters::{self, Cause, DeadLetters};
 use cloudlysis_consumer::fairness::{self, Due, Fairness, Flow};
 use cloudlysis_consumer::placement;
@@ -165,6 +166,8 @@ pub enum Input {
     CompressionDue,
     /// More data of erased aggregates can be removed.
     ErasureDue,
+    /// The dead letters before this event `erased` were removed, so this saga can get it.
+    ErasureUnblocked(Name, Box<ReleasedMessage>),
     /// Deferred messages of this flow can be applied.
     DeferredDue(Flow, Due),
     /// Deliveries that waited for earlier messages or timers can be applied.
@@ -414,7 +417,7 @@ impl Machine for Runner {
             compared: None,
             inbox_steps: config.inbox_steps_max,
             delays_of_batch: None,
-            erasures: Erasures::recover(txn)?,
+            erasures: Erasures::recover(config.retention_ms, txn)?,
             read_types,
             drain: Drain::Running,
             poison: None,
@@ -573,6 +576,7 @@ impl Runner {
             Input::ErasureDue => {
                 self.erasures.step(now, &mut self.sagas, &mut self.dead_letters, &self.fairness, cx)
             }
+            Input::ErasureUnblocked(saga, message) => self.on_erasure_unblocked(now, &saga, &message, cx),
             Input::DeferredDue(flow, due) => self.on_deferred_due(now, flow, due, cx),
             Input::StepFailed { message, cause } => {
                 self.dead_letter_internal(now, &[message], Some(cause), cx)

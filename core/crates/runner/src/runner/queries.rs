@@ -61,7 +61,7 @@ impl Runner {
         &self.schedules
     }
 
-    /// The time of the oldest erasure whose data an instance still has.
+    /// The time of the oldest erasure that still waits for an instance.
     #[must_use]
     pub const fn oldest_unfinished_erasure(&self) -> Option<cloudlysis_machine::Wall> {
         self.erasures.unerased_since()

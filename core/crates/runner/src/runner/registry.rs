@@ -16,6 +16,7 @@ cloudlysis_machine::register! {
         RUNNER_TICK_FOLLOWS_TICK = "RunnerTickFollowsTick", "a tick asks for the next tick as a follow-up, instead of waiting for its deadline";
         RUNNER_ERASURE_SKIPS_RECEIVERS = "RunnerErasureSkipsReceivers", "an erasure misses the children of a parent with many sources";
         RUNNER_ERASURE_SKIPS_OUTBOX = "RunnerErasureSkipsOutbox", "an erasure counts as clean while the outbox repeats a message or awaits a read";
+        RUNNER_ERASURE_SKIPS_REMOVALS = "RunnerErasureSkipsRemovals", "an erasure does not wait for the sagas that it has started";
         RUNNER_ERASURE_KEEPS_DEAD_LETTERS = "RunnerErasureKeepsDeadLetters", "the events of an erased aggregate stay as dead letters";
         RUNNER_FORGETS_ERASURE = "RunnerForgetsErasure", "sagas get the events that another producer publishes for an erased aggregate";
         RUNNER_TAKES_COPY = "RunnerTakesCopy", "sagas get a message of our own nodes that was published again";

@@ -134,16 +134,16 @@ impl Retention {
         }
     }
 
-    /// Removes the rows whose retention is over, and sets the time of the next check.
+    /// Removes the rows whose retention is over, and sets the time of the next check. Returns whether an instance was among them.
     pub(super) fn remove_expired(
         &mut self,
         now: Now,
         instances: &mut Instances,
         streams: &Streams,
         cx: &mut Cx<'_>,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         if !self.pass.take_step(now) {
-            return Ok(());
+            return Ok(false);
         }
 
         let mut next: Option<u64> = None;
@@ -163,6 +163,7 @@ impl Retention {
             next = next.into_iter().chain(later_ms).min();
         }
 
+        let has_removed_instance = !check.forgotten.is_empty();
         self.record_removed_instances(streams, check.forgotten, cx)?;
         if let Some(ms) = next {
             self.schedule_check(now, ms.clamp(CHECK_MS_MIN, self.check_ms_max));
@@ -171,7 +172,7 @@ impl Retention {
         // Compression must see the removals, so it has a step of its own.
         self.finished = 0;
         cx.then(Input::CompressionDue);
-        Ok(())
+        Ok(has_removed_instance)
     }
 
     /// For each tenant and saga that lost an instance, records up to which sequence the events were read.

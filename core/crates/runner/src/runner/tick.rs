@@ -105,7 +105,9 @@ impl Runner {
                 self.on_occurrence(now, occurrence, cx)?;
             }
         }
-        self.retention.remove_expired(now, &mut self.sagas.instances, &self.streams, cx)?;
+        if self.retention.remove_expired(now, &mut self.sagas.instances, &self.streams, cx)? {
+            self.erasures.check_again(now);
+        }
         if self.erasures.take_step(now) {
             cx.then(Input::ErasureDue);
         }

@@ -93,6 +93,20 @@ pub(crate) fn unerased((tenant, saga, correlation): InstanceKey<'_>, source: &So
     [unerased_of(tenant, source), format!("{saga}:{}", correlation.token()).into_bytes()].concat()
 }
 
+/// The common prefix of all [`removal`] keys. Their next parts are those of [`unerased`] keys.
+pub(crate) const REMOVALS: &[u8] = b"removal:";
+
+/// The prefix of the removals that have the tenant and the source of this prefix of [`unerased`] keys.
+pub(crate) fn removals_like(unerased: &[u8]) -> Vec<u8> {
+    [REMOVALS, unerased.strip_prefix(UNERASED).unwrap_or_default()].concat()
+}
+
+/// An instance that the erasure of an aggregate has started.
+pub(crate) fn removal((tenant, saga, correlation): InstanceKey<'_>, erased: &Source) -> Vec<u8> {
+    let instance = derive_hex(&[saga.as_str(), correlation.as_str()]);
+    [removals_like(&unerased_of(tenant, erased)), instance.into_bytes()].concat()
+}
+
 /// The key of the saga instance that owns the row with this key.
 #[must_use]
 pub fn instance_of(key: &[u8]) -> Vec<u8> {

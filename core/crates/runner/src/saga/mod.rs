@@ -30,6 +30,7 @@
 //! |---|---|
 //! | [`keys`], `owned` | the key of an instance, and the list of all other rows that it owns |
 //! | `sources` | the aggregates whose data an instance has |
+//! | `removals` | the instances that an erasure has started, and waits for |
 //! | `message` | what an instance can receive |
 //! | `instance` | its row: state, work items and their ids, timers |
 //! | `correlate`, `definitions` | finds the instance of an event, and the definition by which it reacts |
@@ -92,6 +93,7 @@ pub mod queries;
 pub(crate) mod receive;
 pub(crate) mod recovery;
 pub mod registry;
+pub(crate) mod removals;
 pub(crate) mod sources;
 pub(crate) mod store;
 #[cfg(test)]

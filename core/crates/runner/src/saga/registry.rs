@@ -78,6 +78,7 @@ cloudlysis_machine::register! {
         SAGA_ERASURE_KEEPS_HISTORY = "SagaErasureKeepsHistory", "a compressed instance keeps the events of an erased aggregate in its row";
         SAGA_READ_LACKS_SOURCE = "SagaReadLacksSource", "an instance does not record the aggregates that it reads";
         SAGA_CHILD_LACKS_SOURCES = "SagaChildLacksSources", "a child does not record the sources of its payload";
+        SAGA_CHILD_LACKS_ERASURE = "SagaChildLacksErasure", "an erasure does not wait for the children of a saga that it has started";
         SAGA_CHILD_GETS_TYPES = "SagaChildGetsTypes", "a child of a parent with many sources loses its data with any aggregate of their types";
         SAGA_RESULT_LACKS_SOURCES = "SagaResultLacksSources", "an instance does not record the sources of the result of a child or a read";
         SAGA_ERASURE_KEEPS_RESULT = "SagaErasureKeepsResult", "an instance keeps its result, although an aggregate of it is erased";

@@ -297,17 +297,21 @@ impl Sagas {
         &self,
         AggregateKey { tenant, kind, id }: AggregateKey,
     ) -> Result<ErasureRemains, AdminError> {
-        let (Remains { is_pending, instances, changed_at }, journal) = rows::read(&self.snapshots, |txn| {
+        let (remains, journal) = rows::read(&self.snapshots, |txn| {
             Ok((erasure_report::remains(txn, &tenant, &(kind, id), PAGE.max)?, Position::read(txn)?))
         })?;
 
-        let is_in_store = is_pending || !instances.is_empty();
+        let is_in_store = !remains.is_empty();
+        let Remains { is_pending, instances, dead_letters, changed_at } = remains;
         let removed_at = changed_at.unwrap_or(Wall::from_ms(0));
-        let instances =
-            instances.into_iter().map(|(saga, correlation)| InstanceWithData { saga, correlation });
+        let instances = instances.into_iter().map(|unerased| {
+            let (_, saga, correlation) = unerased.instance;
+            InstanceWithData { saga, correlation, reason: unerased.reason }
+        });
         Ok(ErasureRemains {
             is_searching: is_pending,
             instances: instances.collect(),
+            dead_letters: dead_letters.iter().map(|key| key.display()).collect(),
             changed_at: changed_at.map(Rfc3339),
             is_in_journal: journal.map(|journal| is_in_store || journal.has_rows_erased_at(removed_at)),
             files: self.files_with_rows_erased_at(changed_at).await.map_err(unavailable)?,
@@ -334,7 +338,7 @@ impl Sagas {
             .collect())
     }
 
-    /// A page of the instances that have data of erased aggregates.
+    /// A page of the instances for which erasures wait.
     pub(super) fn unerased(
         &self,
         tenant: Option<&TenantId>,
@@ -348,7 +352,8 @@ impl Sagas {
         let next = rows::next(found.get(limit - 1).map(|last| last.position.clone()));
         let instances = found.into_iter().map(|unerased| {
             let (tenant_id, saga, correlation) = unerased.instance;
-            UnerasedInstance { tenant_id, saga, correlation, erased_at: unerased.erased_at.map(Rfc3339) }
+            let erased_at = unerased.erased_at.map(Rfc3339);
+            UnerasedInstance { tenant_id, saga, correlation, reason: unerased.reason, erased_at }
         });
         Ok(UnerasedPage { instances: instances.collect(), next })
     }

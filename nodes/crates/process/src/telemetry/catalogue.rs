@@ -138,7 +138,7 @@ pub const CATALOGUE: &[Metric] = &[
         "cloudlysis_erasure_held_age_seconds",
         Kind::Gauge,
         &[],
-        "Age of the oldest erasure of an aggregate whose data a saga instance still has; 0 if there is none.",
+        "Age of the oldest erasure of an aggregate that waits for a saga instance; 0 if there is none.",
     ),
     metric(
         "cloudlysis_erasure_oldest_age_seconds",

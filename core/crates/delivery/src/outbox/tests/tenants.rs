@@ -44,8 +44,7 @@ fn only_an_earlier_message_of_the_tenant_at_the_head_of_its_lane_may_be_repeated
     let acme = "acme".parse().expect("a tenant");
     let tea = "tea".parse().expect("an id");
     let may_repeat = |harness: &Harness<Relay>, up_to| has_unsettled(&harness.store, &acme, &tea, up_to);
-    let last =
-        |harness: &Harness<Relay>| last_position(&harness.store, &acme).expect("reads").expect("an entry");
+    let last = |harness: &Harness<Relay>| last_position(&harness.store).expect("reads").expect("an entry");
 
     enqueue(&mut harness, vec![command("o-1", "w-1"), message("o-1", "w-2"), result_of("beta", "w-3")]);
     let before = last(&harness);

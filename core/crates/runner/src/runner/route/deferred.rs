@@ -106,6 +106,10 @@ impl Runner {
 
     /// Sends a message of an instance to its parent or its child.
     pub(crate) fn send_to_relative(&mut self, message: Incoming, cx: &mut Cx<'_>) {
+        if let Some(erased) = message.erasure() {
+            self.sagas.instances.add_removal(message.subject(), &erased, cx);
+        }
+
         // A rebuilt child must exist before the next event is read, which may show the outcome of its first command.
         if self.streams.reads_past_events() && matches!(message, Incoming::Happened(_)) {
             cx.then(Input::SagaReceived(message));

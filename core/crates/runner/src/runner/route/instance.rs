@@ -4,7 +4,7 @@ use super::deferred::flow_of;
 use super::delivery::reason;
 use crate::runner::{Cx, Input, Runner};
 use crate::saga::recovery::Recovery;
-use crate::saga::{InboxReaction, Incoming, ReactionOutcome, Requests, holds, keys};
+use crate::saga::{InboxReaction, Incoming, ReactionOutcome, Requests, holds, keys, removals};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_machine::{Now, Result};
 use std::slice;
@@ -19,6 +19,10 @@ impl Runner {
         if let Some(sources) = incoming.passed_sources() {
             let sources = sources.maybe_erased(tenant, cx.txn())?;
             self.sagas.instances.note_if_erased(incoming.subject(), &sources, cx)?;
+        }
+
+        if removals::add_if_new(incoming, cx)? {
+            self.erasures.on_row_added(now);
         }
 
         // The streams have shown that the lost runner had sent this work.

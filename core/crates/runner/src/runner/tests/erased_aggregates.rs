@@ -133,7 +133,7 @@ impl World {
         self.run();
     }
 
-    fn store_erasure(&mut self, order: &str) {
+    pub(super) fn store_erasure(&mut self, order: &str) {
         self.publish(&erasure(order));
         self.run();
     }
@@ -160,7 +160,8 @@ impl World {
         let source = ("order".parse().expect("a name"), order.parse().expect("an id"));
         let remains = remains(&self.harness.store, &tenant("acme"), &source, 10).expect("reads");
         assert!(!remains.is_pending);
-        remains.instances.iter().map(|(saga, id)| format!("{saga} {id}")).collect()
+        let instances = remains.instances.into_iter().map(|unerased| unerased.instance);
+        instances.map(|(_, saga, id)| format!("{saga} {id}")).collect()
     }
 }
 
@@ -216,6 +217,31 @@ pub(super) fn a_finished_instance_is_listed_while_its_call_has_no_result() {
     super::recovery::retry_all(&mut world);
     world.live(60_000);
     assert!(!world.has_text(SECRET) && world.unerased("o-1").is_empty());
+}
+
+#[test]
+fn a_dead_letter_of_the_outbox_is_listed_although_its_call_was_made() {
+    let mut world = World::new(Config { mode: Mode::Combined(Dispatch::Broker), ..hiding_config(MAIL) });
+    world.run();
+    world.acks_are_lost = true;
+    world.place_with("o-1", SECRET, SHORT);
+    world.live(1_000);
+    assert_eq!(world.services.requested.len(), 1);
+    world.wait_until_given_up();
+
+    world.store_erasure("o-1");
+    world.live(5_000);
+    let order = ("order".parse().expect("a name"), "o-1".parse().expect("an id"));
+    let left = |world: &World| remains(&world.harness.store, &tenant("acme"), &order, 10).expect("reads");
+    assert!(world.has_text(SECRET) && world.unerased("o-1").is_empty());
+    assert_eq!(left(&world).dead_letters[0].display(), "deadletter:outbox:s:acme:odd:all", "INV-ERS-3");
+
+    world.replay_all();
+    assert!(world.has_text(SECRET) && left(&world).is_pending, "INV-ERS-3");
+
+    world.acks_are_lost = false;
+    world.live(60_000);
+    assert!(!world.has_text(SECRET) && left(&world).is_empty());
 }
 
 #[test]

@@ -28,6 +28,7 @@ mod rebuilt_calls;
 mod rebuilt_versions;
 mod recovery;
 mod redrive;
+mod removals;
 mod replay;
 mod restore;
 mod retention;
@@ -179,6 +180,8 @@ struct World {
     responded: Vec<operate::Responded>,
     /// The NATS server stores no message and does not answer.
     server_is_down: bool,
+    /// The server stores published messages, and the outbox never learns that.
+    acks_are_lost: bool,
     /// All messages for this stream are too large.
     refusing_stream: Option<PlatformStream>,
     dead_letters: Vec<KeyBlocked>,
@@ -197,6 +200,7 @@ impl World {
             finished: Vec::new(),
             responded: Vec::new(),
             server_is_down: false,
+            acks_are_lost: false,
             refusing_stream: None,
             dead_letters: Vec::new(),
             command_events: BTreeMap::new(),
@@ -340,6 +344,7 @@ impl World {
                     let seq = stream.store(subject, headers.clone(), payload.clone());
                     Outcome::Done(Published { seq, duplicate: false })
                 };
+                let outcome = if self.acks_are_lost { Outcome::Unknown } else { outcome };
                 outbox::Input::PublishResponded { token: *token, outcome }
             }
             outbox::Output::ReadMessage { token, stream, subject, place: _ } => {

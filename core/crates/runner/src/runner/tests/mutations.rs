@@ -114,6 +114,11 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
         SAGA_ERASURE_SKIPS_OPEN,
         erased_aggregates::an_open_instance_is_listed_and_loses_its_data_when_it_has_finished,
     ),
+    (
+        faults::RUNNER_ERASURE_SKIPS_REMOVALS,
+        removals::an_erasure_waits_for_its_saga_and_the_descendants_of_that,
+    ),
+    (SAGA_CHILD_LACKS_ERASURE, removals::an_erasure_waits_for_its_saga_and_the_descendants_of_that),
     (SAGA_ERASURE_SKIPS_CALLS, erased_aggregates::a_finished_instance_is_listed_while_its_call_has_no_result),
     (
         SAGA_RUN_FORGETS_CALLS,

@@ -427,3 +427,40 @@ fn a_start_begins_one_run_after_a_change_of_correlate() {
     let started = world.instance("odd", "acme", "o-2").expect("an instance");
     assert_eq!((&started.state["n"], world.number_of_run()), (&json!(3), json!(2)), "INV-CONS-1");
 }
+
+#[test]
+fn a_message_that_starts_two_runs_keeps_the_result_of_the_first() {
+    let mut world = World::with_odd_saga(
+        "
+saga: odd
+runs: many
+correlate: { order.order_placed: event.aggregate_id }
+starts_on: [order.order_placed]
+on_event:
+  order.order_placed: { set: { start: = event.version }, timers: [{ name: end, after: 1s }] }
+  end.fired: { complete: true, result: = state.start }
+",
+    );
+    let both = order_events("acme", "o-1", 1, &[START, START]);
+    world.publish(&both);
+    world.publish(&order_events("acme", "o-1", 3, &[START]));
+
+    let mut finished = Vec::new();
+    for _ in 0..20 {
+        world.live(250);
+        let saga = world.harness.machine().sagas.definitions.in_use().next().expect("a definition");
+        let (_, progress) =
+            result::of_command(&world.harness.store, saga, &Default::default(), &both, 1).expect("reads");
+        if world.instance("odd", "acme", "o-1").is_some_and(|instance| instance.run() > 1) {
+            finished.push(progress);
+        }
+    }
+
+    finished.dedup();
+    assert_eq!(world.instance("odd", "acme", "o-1").expect("an instance").run(), 3);
+    assert_eq!(
+        finished,
+        [Progress::Started { status: Status::Completed, result: Some(json!(1)) }],
+        "INV-SAGA-21"
+    );
+}

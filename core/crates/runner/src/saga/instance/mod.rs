@@ -10,6 +10,7 @@ pub(crate) mod starts;
 pub(crate) mod stuck;
 pub(crate) mod work;
 
+use super::keys::Source;
 use super::message::{InstanceEvent, Parent, WorkEnded};
 use super::sources::Sources;
 use crate::legacy;
@@ -114,6 +115,9 @@ pub struct Instance {
     /// The aggregates whose data it may have.
     #[serde(default = "Sources::partial")]
     pub(crate) sources: Sources,
+    /// The erased aggregate, if this run is a [removal](super::removals).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) erasure: Option<Source>,
     /// Set if its row is compressed.
     #[serde(skip)]
     pub(crate) inline_history: Option<InlineHistory>,
@@ -364,6 +368,7 @@ impl Instance {
             context: happened.context.clone(),
             history: Some(Extent::default()),
             sources,
+            erasure: happened.erasure(),
             inline_history: None,
             unrecorded: Vec::new(),
         }

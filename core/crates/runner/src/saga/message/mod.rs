@@ -18,7 +18,7 @@ use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::outbox::WorkRef;
 use cloudlysis_machine::Wall;
 use cloudlysis_machine::wire::context::Context;
-use cloudlysis_machine::wire::envelope::{SagaRef, is_erasure};
+use cloudlysis_machine::wire::envelope::{AGGREGATE_ERASED, NOT_FOUND, SagaRef, is_erasure};
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
 use cloudlysis_manifest::program::contract::CommandAccepted;
@@ -81,6 +81,9 @@ pub struct InstanceEvent {
     /// The sources of its payload, if a parent has sent it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sources: Option<Box<Sources>>,
+    /// The aggregate whose erasure has started the parent that has sent it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent_erasure: Option<Box<Source>>,
     /// Its payload has had no upcast. Only events that earlier releases have stored lack this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_as_stored: bool,
@@ -211,6 +214,11 @@ impl Incoming {
         self.happened()?.stream_seq
     }
 
+    /// See [`InstanceEvent::erasure`].
+    pub(crate) fn erasure(&self) -> Option<Source> {
+        self.happened()?.erasure()
+    }
+
     /// The sources that came with it from a parent, a child or a read.
     pub(crate) fn passed_sources(&self) -> Option<&Sources> {
         match self {
@@ -264,6 +272,17 @@ impl InstanceEvent {
         source_of(&self.trigger, &self.event)
     }
 
+    /// The erased aggregate, if this starts a [removal](super::removals).
+    pub(crate) fn erasure(&self) -> Option<Source> {
+        if !self.starts {
+            return None;
+        }
+        if is_erasure(self.event["name"].as_str()?, &self.event["payload"]) {
+            return aggregate_of(&self.trigger, &self.event);
+        }
+        self.parent_erasure.as_deref().cloned()
+    }
+
     pub(crate) fn add_sources_to(&self, sources: &mut Sources) {
         self.source().into_iter().for_each(|source| sources.add(source));
         self.sources.iter().for_each(|passed| sources.add_all(passed));
@@ -314,6 +333,7 @@ impl InstanceEvent {
             first_sent_after: None,
             follows_read: false,
             sources: None,
+            parent_erasure: None,
             event,
             context,
         }
@@ -362,6 +382,12 @@ impl WorkEnded {
             WorkOutcome::Succeeded | WorkOutcome::Failed => true,
             WorkOutcome::Accepted | WorkOutcome::Refused | WorkOutcome::Finished => false,
         }
+    }
+
+    /// Whether a step of a removal has left its work undone. An aggregate that never existed, or is erased, has nothing to remove.
+    pub(crate) fn fails_removal(&self) -> bool {
+        let is_absent = [NOT_FOUND, AGGREGATE_ERASED].iter().any(|code| self.payload["code"] == *code);
+        !(self.outcome.is_done() || (self.outcome == WorkOutcome::Refused && is_absent))
     }
 
     /// The input of the program.

@@ -136,6 +136,9 @@ impl Sagas {
         // The instance leaves the index of finished rows, and is stored like a new one.
         cx.mark(marks::SAGA_RESTARTED);
         responses::remember_all((tenant, saga, correlation), &finished, cx)?;
+        if let Some(erased) = &instance.erasure {
+            self.instances.add_removal((tenant, saga, correlation), erased, cx);
+        }
         cx.delete(Table::Ended, &retention::finished(FinishedKind::Instance, ended_at, &key));
         // Injected fault: the marker of the cause is not stored.
         if !self.settings.faults.has(faults::SAGA_RESTART_OMITS_CAUSE) {

@@ -1,12 +1,12 @@
 //! What has become of the instance that a command has started. Callers wait for it.
 //!
-//! The message of the command identifies the instance: its row has the sequence of the event with which it began.
+//! The message of the command identifies the instance: its row names the event with which it began.
 //!
 //! Reads committed rows only, so it can run while the machine runs.
 
 use super::keys;
 use crate::saga::correlate::correlated;
-use crate::saga::instance::Status;
+use crate::saga::instance::{BeganWith, Instance, Status};
 use crate::saga::store::earlier_runs;
 use crate::saga::{earlier_starts, inbox, queries};
 use cloudlysis_consumer::consumer::CheckpointedConsumer;
@@ -94,7 +94,8 @@ fn by_rules_of(
     for nth in 0..message.events.len() {
         match correlated(saga, message, nth, stream_seq, GAS_MAX_DEFAULT) {
             Ok(Some(happened)) if happened.starts => {
-                let progress = progress_of(txn, saga, message, &happened.correlation, stream_seq)?;
+                let start = BeganWith { cause: happened.cause, stream_seq };
+                let progress = progress_of(txn, saga, message, &happened.correlation, &start)?;
                 return Ok((Some(happened.correlation), progress));
             }
             Ok(_) => {}
@@ -115,9 +116,10 @@ fn progress_of(
     saga: &SagaDef,
     message: &EventMessage,
     id: &EntityId,
-    stream_seq: u64,
+    start: &BeganWith,
 ) -> Result<Progress> {
     let tenant = &message.tenant;
+    let stream_seq = start.stream_seq;
     let otherwise = |may_be_gone: bool| if may_be_gone { Progress::Expired } else { Progress::NotStarted };
 
     let Some(instance) = queries::row(txn, tenant, &saga.name, id)? else {
@@ -131,21 +133,29 @@ fn progress_of(
         inbox::messages(&key, &instance, txn)
             .map(|all| all.iter().any(|message| message.event_seq() == Some(stream_seq)))
     };
-    match instance.first_seq().unwrap_or_default().cmp(&stream_seq) {
+    let order = order_of_run(&instance, start);
+    match order {
         Ordering::Equal if instance.status.is_final() && instance.has_lost_result() && has_result(saga) => {
             Ok(Progress::Expired)
         }
         Ordering::Equal => Ok(Progress::Started { status: instance.status, result: instance.result }),
         Ordering::Less if !saga.has_many_runs => Ok(Progress::NotStarted),
-        Ordering::Less | Ordering::Greater => match earlier_runs::find(txn, &key, &instance, stream_seq)? {
+        Ordering::Less | Ordering::Greater => match earlier_runs::find(txn, &key, &instance, start)? {
             Some(run) => Ok(Progress::Started { status: run.status, result: run.result }),
             None if saga.has_many_runs && is_in_inbox()? => Ok(Progress::Pending),
             None => {
-                let may_be_replaced = instance.first_seq() > Some(stream_seq);
+                let may_be_replaced = order.is_gt();
                 unless_on_its_way(otherwise(may_be_replaced), txn, saga, message, Some(id), stream_seq)
             }
         },
     }
+}
+
+/// Whether the run in a row has begun before this event, with it, or after it. A later event of its message can begin the next run.
+fn order_of_run(instance: &Instance, start: &BeganWith) -> Ordering {
+    let by_message = instance.first_seq().unwrap_or_default().cmp(&start.stream_seq);
+    let is_later_run = instance.earlier_runs() > 0 && instance.first_cause() != Some(&start.cause);
+    by_message.then(if is_later_run { Ordering::Greater } else { Ordering::Equal })
 }
 
 fn has_result(saga: &SagaDef) -> bool {

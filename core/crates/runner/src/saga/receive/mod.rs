@@ -33,6 +33,7 @@ use super::message::{
 use super::owned::Owned;
 use super::past::Past;
 use super::registry::{faults, marks};
+use super::removals;
 use super::store::{Instances, PriorState, earlier_runs, responses};
 use super::transition::react::WorkEnd;
 use super::transition::requests::{Requests, WorkRequest};
@@ -187,6 +188,7 @@ impl Sagas {
 
         let prior = PriorState::of(&instance);
         happened.add_sources_to(&mut instance.sources);
+        instance.erasure = happened.erasure().or(instance.erasure);
         let (transition, requests) =
             self.react_to_event(now, (key, &definition), &mut instance, (happened, &reading), cx)?;
         Self::record_event(&transition, &mut instance, happened, cx);
@@ -240,7 +242,7 @@ impl Sagas {
         let Some(state) = in_row.or(stored.is_some().then_some(WorkState::InFlight)) else {
             let hides_values =
                 self.definitions.current(saga).is_some_and(|current| current.names.hides_values);
-            earlier_runs::end_step(tenant, key, work_id, hides_values, cx)?;
+            earlier_runs::end_step(now, key, ended, hides_values, cx)?;
             return ignore(marks::SAGA_UNCORRELATED, cx);
         };
 
@@ -254,6 +256,9 @@ impl Sagas {
 
         instance.last_caused_event = instance.last_caused_event.max(ended.caused_event());
         if instance.status.is_final() {
+            if let Some(erased) = instance.erasure.as_ref().filter(|_| ended.fails_removal()) {
+                removals::record_failure(now.wall, (tenant, saga, correlation), erased, cx);
+            }
             self.instances.record_after_end(key, instance, ended, stored, cx)?;
             return Ok(Requests::default());
         }

@@ -27,7 +27,9 @@ use crate::saga::registry::{faults, marks};
 use crate::saga::store::{PriorState, earlier_runs, responses};
 use crate::saga::transition::react::has_case;
 use crate::saga::transition::{Applied, Transition};
-use crate::saga::{Definitions, Incoming, Instance, InstanceEvent, Owned, Requests, Settings, keys};
+use crate::saga::{
+    Definitions, Incoming, Instance, InstanceEvent, Owned, Requests, Settings, keys, removals,
+};
 use cloudlysis_consumer::dead_letters::Cause;
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table};
@@ -221,6 +223,10 @@ impl Sagas {
         }
         if !self.settings.faults.has(faults::SAGA_RUN_FORGETS_CALLS) {
             earlier_runs::keep_open_steps(transition, finished, cx)?;
+        }
+
+        if let Some(erased) = finished.erasure.as_ref().filter(|_| finished.has_failed_as_removal()) {
+            removals::record_failure(transition.now.wall, transition.subject(), erased, cx);
         }
 
         if let Some(index) = retention_index(cx.txn(), transition.key, finished)? {

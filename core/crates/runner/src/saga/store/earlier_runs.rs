@@ -11,9 +11,9 @@ use crate::saga::inbox::NEXT_RUN_MAX;
 use crate::saga::keys::{self, Source};
 use crate::saga::sources::rows::Reference;
 use crate::saga::transition::Transition;
-use crate::saga::{Definitions, Instance, Owned, Sources, Status, WorkState};
+use crate::saga::{BeganWith, Definitions, Instance, Owned, Sources, Status, WorkEnded, WorkState, removals};
 use cloudlysis_machine::typed::TypedTable;
-use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
+use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{CollectTree, Now, ReadTxn, Result, StoreCx, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -23,12 +23,15 @@ use std::collections::BTreeSet;
 const RUNS_KEPT: u64 = 2 * NEXT_RUN_MAX;
 
 const RUNS: TypedTable<EarlierRun> = TypedTable::json(Table::SagaDone);
-const OPEN_STEPS: TypedTable<Sources> = TypedTable::json(Table::SagaDone);
+const OPEN_STEPS: TypedTable<OpenStep> = TypedTable::json(Table::SagaDone);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct EarlierRun {
     /// The sequence of its start event in `AGGREGATE_EVENTS`.
     first_event: u64,
+    /// The cause of that event, because one message can start several runs. Earlier releases have not stored it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first_cause: Option<String>,
     pub(crate) status: Status,
     pub(crate) result: Option<Value>,
     /// The aggregates whose data may be in the result, or in its held commands.
@@ -38,6 +41,15 @@ pub(crate) struct EarlierRun {
     references: Vec<Reference>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     types: Vec<Name>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct OpenStep {
+    #[serde(flatten)]
+    sources: Sources,
+    /// The erased aggregate, if its run was a removal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    erasure: Option<Source>,
 }
 
 impl EarlierRun {
@@ -72,6 +84,7 @@ pub(crate) fn keep(
 
     let run = EarlierRun {
         first_event,
+        first_cause: finished.first_cause().map(str::to_owned),
         status: finished.status.clone(),
         result: finished.result.clone(),
         sources: sources.ids().cloned().collect_tree(),
@@ -94,42 +107,54 @@ pub(crate) fn keep_open_steps(
 
     let key = transition.key;
     let sources = finished.sources.clone().detached(finished.run_of(transition.subject()));
+    let step = OpenStep { sources, erasure: finished.erasure.clone() };
     let works = finished.clone().with_list_items(cx.txn(), key)?.works;
 
     // A child has the sources itself.
     for work in works.iter().filter(|work| work.state == WorkState::InFlight && work.child.is_none()) {
-        OPEN_STEPS.put(&Owned::OpenSteps.key_for(key, work.id.as_str()), &sources, cx);
+        OPEN_STEPS.put(&Owned::OpenSteps.key_for(key, work.id.as_str()), &step, cx);
     }
     Ok(())
 }
 
 /// Forgets a step of an earlier run that has ended. With `hides_values`, it loses its responses, as the other steps of its run have.
 pub(crate) fn end_step(
-    tenant: &TenantId,
+    now: Now,
     key: &[u8],
-    id: &CommandId,
+    ended: &WorkEnded,
     hides_values: bool,
     cx: &mut StoreCx<'_>,
 ) -> Result<()> {
-    let row_key = Owned::OpenSteps.key_for(key, id.as_str());
-    if cx.txn().get(Table::SagaDone, &row_key)?.is_none() {
-        return Ok(());
-    }
+    let WorkEnded { tenant, saga, work_id, .. } = ended;
+    let row_key = Owned::OpenSteps.key_for(key, work_id.as_str());
+    let Some(step) = OPEN_STEPS.get(cx.txn(), &row_key)? else { return Ok(()) };
 
     cx.delete(Table::SagaDone, &row_key);
-    if hides_values { responses::remove_one(tenant, id, cx) } else { Ok(()) }
+    if let Some(erased) = step.erasure.filter(|_| ended.fails_removal()) {
+        removals::record_failure(now.wall, (tenant, &saga.saga, &saga.correlation), &erased, cx);
+    }
+    if hides_values { responses::remove_one(tenant, work_id, cx) } else { Ok(()) }
 }
 
-/// The earlier run that has begun with the event at this sequence.
+/// Whether an earlier run that this erasure has started still has a step in flight.
+pub(crate) fn has_open_step_for(erased: &Source, key: &[u8], txn: &dyn ReadTxn) -> Result<bool> {
+    let steps = Owned::OpenSteps.rows::<OpenStep>(key, txn)?;
+    Ok(steps.iter().any(|(_, step)| step.erasure.as_ref() == Some(erased)))
+}
+
+/// The earlier run that has begun with this event.
 pub(crate) fn find(
     txn: &dyn ReadTxn,
     key: &[u8],
     current: &Instance,
-    first_event: u64,
+    start: &BeganWith,
 ) -> Result<Option<EarlierRun>> {
+    let is_wanted = |run: &EarlierRun| {
+        run.first_event == start.stream_seq && run.first_cause.as_ref().is_none_or(|own| *own == start.cause)
+    };
+
     for number in (1..current.run()).rev().take(RUNS_KEPT as usize) {
-        let run = RUNS.get(txn, &key_of(key, number))?;
-        if let Some(run) = run.filter(|run| run.first_event == first_event) {
+        if let Some(run) = RUNS.get(txn, &key_of(key, number))?.filter(is_wanted) {
             return Ok(Some(run));
         }
     }
@@ -147,7 +172,7 @@ pub(crate) fn erase(
     let has_holds = Owned::Holds.exist(key, cx.txn())?;
 
     let mut kept = Sources::default();
-    for (_, sources) in Owned::OpenSteps.rows(key, cx.txn())? {
+    for (_, OpenStep { sources, .. }) in Owned::OpenSteps.rows(key, cx.txn())? {
         if has_erased(&sources)? {
             kept.add_all(&sources);
         }

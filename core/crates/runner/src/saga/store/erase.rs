@@ -15,7 +15,7 @@ use crate::saga::keys::{self, InstanceKey, Source};
 use crate::saga::message::{aggregate_of, source_of};
 use crate::saga::owned::DeletedBy;
 use crate::saga::registry::faults;
-use crate::saga::{Definitions, Incoming, Instance, Owned, Sources, Work, WorkState, inbox};
+use crate::saga::{Definitions, Incoming, Instance, Owned, Sources, Work, WorkState, inbox, removals};
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{InjectedFaults, Now, ReadTxn, Result, StoreCx, Table};
@@ -133,6 +133,7 @@ impl Instance {
             long_lists: _,
             requested: _,
             intervention: _,
+            erasure: _,
             context: _,
         } = self;
 
@@ -207,6 +208,12 @@ impl Instances {
             }
         }
         Ok(())
+    }
+
+    /// Records a removal that starts, or starts again.
+    pub(crate) fn add_removal(&mut self, key: InstanceKey<'_>, erased: &Source, cx: &mut StoreCx<'_>) {
+        removals::add(key, erased, cx);
+        self.has_new_unerased = true;
     }
 
     pub(crate) fn take_has_new_unerased(&mut self) -> bool {

@@ -33,7 +33,7 @@ pub(crate) struct Instances {
     cache: InstanceCache,
     pub(crate) index: Index,
     at_rest: AtRest,
-    /// Whether the current step has found an instance that has data of an erased aggregate.
+    /// Whether the current step has found an instance for which an erasure must wait.
     has_new_unerased: bool,
     listed_sources_max: usize,
     faults: InjectedFaults,

@@ -375,6 +375,7 @@ fn happened(saga: &str, order: &str, event: &str, cause: &str) -> Input {
         stream_seq: Some(STREAM_SEQ),
         stored_at: None,
         unchecked_seq: None,
+        parent_erasure: None,
         is_as_stored: false,
         is_held: false,
         app_version: None,

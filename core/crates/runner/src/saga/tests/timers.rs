@@ -67,6 +67,7 @@ fn signal(name: &str, id: &str, payload: serde_json::Value) -> Input {
         stream_seq: None,
         stored_at: None,
         unchecked_seq: None,
+        parent_erasure: None,
         is_as_stored: false,
         is_held: false,
         app_version: None,

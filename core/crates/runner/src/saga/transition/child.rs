@@ -54,6 +54,11 @@ impl Instance {
         let own_cause = format!("parent/{}/{work_id}", what.as_str());
         let trigger = Trigger::Parent { event: what };
         let pinned = transition.definition.pin.children.get(&child.saga);
+        // Injected fault: the child does not learn which erasure waits for it.
+        let erasure = self
+            .erasure
+            .clone()
+            .filter(|_| !transition.settings.faults.has(faults::SAGA_CHILD_LACKS_ERASURE));
 
         // It has no time, because a rebuilt parent reacts at another one. So the ids of the child derive from the cause.
         InstanceEvent {
@@ -64,6 +69,7 @@ impl Instance {
             is_held: self.is_held,
             app_version: self.rebuild.and_then(|rebuild| rebuild.app_version),
             sources: self.sources_for_child(transition, payload),
+            parent_erasure: erasure.map(Box::new),
             ..InstanceEvent::new(
                 (tenant, &child.saga, &child.id),
                 own_cause,

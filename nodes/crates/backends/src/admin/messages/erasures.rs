@@ -3,6 +3,7 @@
 use super::{Rfc3339, page};
 use cloudlysis_core::Wall;
 use cloudlysis_core::projection::erased::Remains;
+use cloudlysis_core::runner::erasure_report::Reason;
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use serde::{Deserialize, Serialize};
 
@@ -104,8 +105,11 @@ pub struct ErasureProgress {
 pub struct ErasureRemains {
     /// It still searches for the instances that have received its data.
     pub is_searching: bool,
-    /// Those that keep their data until they have finished.
+    /// Those that keep their data until they have finished, and those that the erasure has started.
     pub instances: Vec<InstanceWithData>,
+    /// The keys of the dead letters of the outbox that may have its data.
+    #[serde(default)]
+    pub dead_letters: Vec<String>,
     /// When it has last searched for the data, or removed some.
     #[serde(default)]
     pub changed_at: Option<Rfc3339>,
@@ -140,14 +144,18 @@ pub struct VersionRemains {
 pub struct InstanceWithData {
     pub saga: Name,
     pub correlation: EntityId,
+    #[serde(default)]
+    pub reason: Reason,
 }
 
-/// An instance that has data of an erased aggregate. It is listed once for each such aggregate.
+/// An instance for which an erasure waits. It is listed once for each erased aggregate and reason.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UnerasedInstance {
     pub tenant_id: TenantId,
     pub saga: Name,
     pub correlation: EntityId,
+    #[serde(default)]
+    pub reason: Reason,
     pub erased_at: Option<Rfc3339>,
 }
 

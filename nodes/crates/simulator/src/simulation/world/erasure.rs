@@ -14,7 +14,7 @@ use crate::simulation::story::Violation;
 use cloudlysis_core::manifest::WorkKind;
 use cloudlysis_core::program::contract::ReadSource;
 use cloudlysis_core::projection::ViewRow;
-use cloudlysis_core::runner::erasure_report::{remains, unerased};
+use cloudlysis_core::runner::erasure_report::{Reason, remains, unerased};
 use cloudlysis_core::saga::keys;
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_core::wire::envelope::{Event, EventMessage};
@@ -229,9 +229,9 @@ impl World<'_> {
     /// The instances that have a value, although no report names them.
     fn unlisted_instances_with(&self, value: &str) -> CheckResult<BTreeSet<Key>> {
         let store = self.cluster.runner.store.committed();
-        let listed = BTreeSet::from_iter(
-            unerased(&store, None, b"", usize::MAX)?.into_iter().map(|unerased| unerased.instance),
-        );
+        let awaited = unerased(&store, None, b"", usize::MAX)?.into_iter();
+        let with_data = awaited.filter(|unerased| unerased.reason == Reason::HasData);
+        let listed = BTreeSet::from_iter(with_data.map(|unerased| unerased.instance));
         let stored = as_stored(value);
         let rows = rows_with(&store, &|row| mentions(row, &stored))?;
 
