@@ -11,8 +11,7 @@ use cloudlysis_nats_core::jetstream::registry as jetstream_registry;
 pub type Expected = (Kind, Scenario, u64);
 
 /// The expected failures. A test fails if one of them no longer occurs, and prints a new seed if only this world has changed.
-pub const EXPECTED: &[Expected] = &[
-];
+pub const EXPECTED: &[Expected] = &[];
 
 impl Kind {
     pub fn is_expected(self) -> bool {

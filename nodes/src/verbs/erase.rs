@@ -22,8 +22,8 @@ use cloudlysis_io_nats::erasure::members::Members;
 use cloudlysis_io_nats::erasure::{
     Bucket, Erasure, ErasureError, Report, Reports, copies, forget_consumers, messages_of, readers, replicas,
 };
-use cloudlysis_io_nats::versions;
 use cloudlysis_io_nats::journal;
+use cloudlysis_io_nats::versions;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

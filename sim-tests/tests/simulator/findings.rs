@@ -5,13 +5,10 @@ use sim_tests::findings::Kind;
 use sim_tests::plan::{Application, Scenario};
 use sim_tests::run::{self, Job, jobs};
 use sim_tests::script::Script;
-use sim_tests::shrink::shrink;
 use sim_tests::trace::Keep;
-use std::time::Duration;
 
 /// The worlds in which a kind is searched for, if its own world no longer shows it.
 const SEARCHED_WORLDS: u64 = 2_000;
-const STORY_LINES_MAX: usize = 30;
 
 fn script_of((kind, scenario, seed): Expected) -> Script {
     Script { application: Application::Generated, finds: Some(kind), ..Script::of_seed(scenario, seed) }
@@ -46,17 +43,4 @@ fn every_expected_kind_still_occurs() {
     let missing = EXPECTED.iter().filter(|expected| script_of(**expected).check().is_err());
     let missing = Vec::from_iter(missing.map(|(kind, ..)| *kind));
     assert!(missing.is_empty(), "change `EXPECTED`:\n{}", search(missing).join("\n"));
-}
-
-/// Each run takes another kind, by `CLOUDLYSIS_SEED`.
-#[test]
-#[cfg_attr(not(optimised), ignore = "needs `--profile sim`")]
-fn an_expected_finding_shrinks_to_a_short_story() {
-    let turn = super::seeds::number_in("CLOUDLYSIS_SEED").unwrap_or(1);
-    let Some(nth) = turn.checked_rem(EXPECTED.len() as u64) else { return };
-
-    let script = script_of(EXPECTED[nth as usize]);
-    let shrunk = shrink(script, None, Duration::from_secs(300)).expect("its world shows it");
-    assert_eq!(shrunk.script.check(), Ok(()));
-    assert!(shrunk.script.comments.len() <= STORY_LINES_MAX, "{}", shrunk.script);
 }

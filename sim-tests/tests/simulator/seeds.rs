@@ -9,7 +9,7 @@ use sim_tests::report;
 use sim_tests::run::{Job, jobs};
 use std::{env, io};
 
-pub(super) fn number_in(variable: &str) -> Option<u64> {
+fn number_in(variable: &str) -> Option<u64> {
     let text = env::var(variable).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{variable} must be a number, not {text:?}")))
 }

@@ -22,7 +22,7 @@ use super::projection::ON_ERASURE;
 use super::types::{Subject, Types};
 use super::{ProjectionDef, ProjectionSource, RowsDef, SagaDef, Trigger, WorkKind, WorkOutcome};
 use crate::program::contract::ReadSource;
-use crate::program::dag::{Copied, DagProgram, Expression};
+use crate::program::dag::{Copied, DagProgram};
 use crate::program::reader::Reader;
 use crate::source::Diagnostic;
 use crate::source::yaml::{Node, Span};
@@ -33,8 +33,6 @@ use remedies::{AGGREGATE_ID, InstanceId, Output};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const FIELD: &str = "personal";
-const ONLY_ID: &str =
-    "`erased` has only the id of the aggregate: store the field under that id, and elsewhere only the id";
 
 pub(super) fn read(section: Option<&Node>, reader: &mut Reader<'_>) -> Vec<String> {
     let items = section.map(|node| reader.items(node)).unwrap_or_default();
@@ -116,12 +114,6 @@ impl PersonalField<'_> {
     /// The key under which views and sagas react to the erasure.
     fn erased(&self) -> (Name, Name) {
         (self.aggregate.name.clone(), Name::parse(ERASED).expect("a name"))
-    }
-
-    /// Whether the program for `erased` can remove a copy: it has one of these sections, or it sets that field.
-    fn is_removed_by(&self, program: &DagProgram, sections: &[&str], copied: &Copied<'_>) -> bool {
-        sections.iter().any(|section| program.has_section(section))
-            || program.may_set(copied.part.unwrap_or(self.name))
     }
 
     fn warn(&self, span: Span, keeper: &str, help: String, reader: &mut Reader<'_>) {
@@ -425,11 +417,6 @@ impl<'s> Flow<'s> {
         let inside = self.paths_for(command).filter(|path| payload.reads(path));
         inside.map(|path| path.strip_prefix(&object[..])?.first().copied()).collect()
     }
-}
-
-/// Whether the event `erased` can lead to the same id as this expression.
-fn is_found_without_payload(id: &Expression) -> bool {
-    !id.reads.touches(&["event", "payload"]) && !id.reads.touches(&["item"])
 }
 
 /// Whether an instance can wait for something else than its own steps, or has no steps that could end it.
