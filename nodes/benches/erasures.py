@@ -1,7 +1,8 @@
-"""Measures what erasures cost while views are built again: `python3 erasures.py PROGRAM NATS_SERVER [EVENTS [ERASURES [SECONDS]]]`.
+"""Measures what erasures cost: `python3 erasures.py PROGRAM NATS_SERVER [EVENTS [ERASURES [SECONDS]]]`.
 
-Two processes of `serve all` have a summary of a million events. Then 1,000 orders are erased within an hour, while wrk sends commands
-for another aggregate type as fast as it can. The same load runs without erasures before and afterwards, for a twelfth of that time each.
+Two processes of `serve all` have a summary of a million events. Then 1,000 orders are erased within an hour, while wrk sends
+commands for another aggregate type as fast as it can. The same load runs without erasures before and afterwards, for a
+twelfth of that time each.
 It fails if a replica ends with another total than the remaining orders give.
 """
 
@@ -149,7 +150,7 @@ def measure(root: Path, urls: list[str], events: int, erasures: int, seconds: in
     ended = time.monotonic()
     while call(f"{urls[0]}/admin/erasures?unfinished=true")["erasures"]:
         time.sleep(1)
-    print(f"all views are clean {time.monotonic() - ended:.0f} s after the load")
+    print(f"all views and files are clean {time.monotonic() - ended:.0f} s after the load")
     found = {json.dumps([total["row"]["cents"], total.get("includes_erased")]) for total in totals(urls)}
 
     after = commands_a_second(root, urls[0], "meter", 10_000, seconds // 12)

@@ -2,9 +2,9 @@
 //! clears its cache when any node has done that. [`cloudlysis_io_nats::erasure::aggregates`] has the protocol.
 
 mod claims;
-pub mod files;
 
 use crate::admin::aggregates::Aggregates;
+use crate::files::OtherStores;
 use claims::ClaimIndex;
 use cloudlysis_core::aggregate::{AggregateKey, Input, erasures_applied};
 use cloudlysis_core::wire::subject::Route;
@@ -14,7 +14,6 @@ use cloudlysis_io_nats::task;
 use cloudlysis_io_nats::versions::Bucket;
 use cloudlysis_process::erasure::Failures;
 use cloudlysis_process::telemetry;
-use files::OtherStores;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 

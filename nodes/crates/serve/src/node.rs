@@ -24,7 +24,7 @@ use cloudlysis_backends::admin::signal_service::{Quota, UncheckedSignals};
 use cloudlysis_backends::admin::{self, grpc, http};
 use cloudlysis_backends::aggregate::{Commands, unknown};
 use cloudlysis_backends::erasure;
-use cloudlysis_backends::erasure::files::OtherStores;
+use cloudlysis_backends::files::OtherStores;
 use cloudlysis_backends::projection::{ProjectionAdapter, Queries, RowObserver};
 use cloudlysis_backends::runner::{Application, OutboxHold, RunnerAdapter, Targets, Watcher};
 use cloudlysis_backends::upstream::Upstream;

@@ -6,7 +6,7 @@ use crate::node::{Common, Reloading};
 use axum::Router;
 use cloudlysis_backends::admin::deployments::Deployments;
 use cloudlysis_backends::admin::reload::Reloaders;
-use cloudlysis_backends::erasure::files::OtherStores;
+use cloudlysis_backends::files::OtherStores;
 use cloudlysis_backends::runner::OutboxHold;
 use cloudlysis_backends::versions::Versions;
 use cloudlysis_core::erasure::Erased;

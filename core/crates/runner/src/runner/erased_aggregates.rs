@@ -22,6 +22,7 @@
 
 use super::erasure_report::{Times, UnerasedInstance, with_data};
 use super::registry::faults;
+use super::removal_progress::Progress;
 use super::route::correlate::deliver_stored_to_saga;
 use super::{Cx, Input, Runner};
 use crate::pass::Pass;
@@ -30,7 +31,7 @@ use crate::saga::index::lookup::{Found, Lookup};
 use crate::saga::instance::compressed;
 use crate::saga::keys::{self, Source};
 use crate::saga::recovery::erase_kept_messages;
-use crate::saga::removals::{Progress, REMOVALS};
+use crate::saga::removals::REMOVALS;
 use crate::saga::sources::rows as source_rows;
 use crate::saga::store::{earlier_runs, erase};
 use crate::saga::{Incoming, Instance, InstanceKey, Sagas, Sources, cause_of};

@@ -3,9 +3,10 @@
 //! Durable: the times of each erasure in `saga_forgotten`. Erasures of earlier releases have none.
 
 use super::registry::faults;
+use super::removal_progress::Progress;
 use crate::saga::keys::{self, Source};
 use crate::saga::recovery::has_old_responses;
-use crate::saga::removals::{Progress, REMOVALS};
+use crate::saga::removals::REMOVALS;
 use cloudlysis_consumer::dead_letters::DeadLetterKey;
 use cloudlysis_delivery::outbox;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};

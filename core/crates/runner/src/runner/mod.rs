@@ -45,6 +45,7 @@ pub mod operate;
 mod queries;
 mod recovery;
 pub mod registry;
+mod removal_progress;
 pub mod restore;
 mod retention;
 mod route;

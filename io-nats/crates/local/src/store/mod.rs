@@ -205,7 +205,7 @@ pub struct HeedStore {
     current: Current,
     totals: Arc<Totals>,
     journal: Journal,
-    rewriter: Rewriter,
+    rewriter: Box<Rewriter>,
     store_id: String,
     /// `None` after [`Self::close`].
     lock: Option<File>,
@@ -283,7 +283,7 @@ impl HeedStore {
             shared: Some(shared),
             totals,
             journal: Journal::at(path),
-            rewriter: Rewriter::default(),
+            rewriter: Box::default(),
             store_id,
             lock: Some(lock),
         };

@@ -2,10 +2,10 @@
 //!
 //! An erasure gets its record after every view has read it. So the node notes the last record and the position of its views, and
 //! waits until no version includes an erasure up to that position. Then it waits for the next rewrite of the
-//! [files](crate::erasure::files). Later erasures prolong neither wait.
+//! [files](crate::files). Later erasures prolong neither wait.
 
 use super::{Shared, stored_versions};
-use crate::erasure::files::OtherStores;
+use crate::files::OtherStores;
 use cloudlysis_core::projection::keys::ViewMeta;
 use cloudlysis_core::projection::{ViewState, stored_names};
 use cloudlysis_core::{Halt, ReadTxn};

@@ -25,7 +25,7 @@ impl OtherStores {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn set_aggregates(&self, store: Rewrites, applied_revision: u64) {
+    pub(crate) fn set_aggregates(&self, store: Rewrites, applied_revision: u64) {
         self.lock().aggregates = Some((store, applied_revision));
     }
 
