@@ -236,7 +236,10 @@ export class Client<App extends Application = AnyApplication> {
     let after = options.after;
     do {
       const page = await this.page<View, Fields, Includes>(view, { ...options, after });
-      const marks = { ...(page.incomplete && { incomplete: true }), ...(page.includesErased && { includesErased: true }) };
+      const marks = {
+        ...(page.incomplete && { incomplete: true }),
+        ...(page.includesErased && { includesErased: true }),
+      };
       yield* page.rows.map((row) => ({ ...row, ...marks }));
       after = page.next ?? undefined;
     } while (after !== undefined);
