@@ -51,10 +51,10 @@ projection: meters
 on: { meter.added: { view_id: event.aggregate_id, project: { view: { version: = event.version } } } }
 """,
 }
-# The arguments are the aggregate type and the number of its ids. An event of order N has N cents.
+# The arguments are the aggregate type, the number of its ids, and the number of earlier commands. An event of order N has N cents.
 LOAD = """
-local count, kind, ids = 0
-function init(args) kind, ids = args[1], tonumber(args[2]) end
+local kind, ids, count
+function init(args) kind, ids, count = args[1], tonumber(args[2]), tonumber(args[3]) end
 function request()
   count = count + 1
   local id = count % ids
@@ -104,9 +104,10 @@ def start_installation(stack: contextlib.ExitStack, root: Path, program: str, na
     return urls
 
 
-def commands_a_second(root: Path, url: str, kind: str, ids: int, seconds: int) -> float:
+def commands_a_second(root: Path, url: str, kind: str, ids: int, seconds: int, earlier: int = 0) -> float:
     words = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{seconds}s", "--timeout", "30s", "-s", str(root / "load.lua"), url]
-    output = subprocess.run([*words, "--", kind, str(ids)], capture_output=True, text=True, check=True).stdout
+    words += ["--", kind, str(ids), str(earlier)]
+    output = subprocess.run(words, capture_output=True, text=True, check=True).stdout
 
     requests = re.search(r"(\d+) requests in", output)
     failed = re.search(r"Non-2xx or 3xx responses: (\d+)", output)
@@ -134,8 +135,8 @@ def events_of(url: str, order: int) -> int:
 def measure(root: Path, urls: list[str], events: int, erasures: int, seconds: int) -> bool:
     ids = events // EVENTS_PER_ORDER
     commands_a_second(root, urls[0], "order", ids, 1)
-    while totals(urls)[0]["row"]["events"] < events:
-        commands_a_second(root, urls[0], "order", ids, 1 + events // 10_000)
+    while (stored := totals(urls)[0]["row"]["events"]) < events:
+        commands_a_second(root, urls[0], "order", ids, 1 + events // 100_000, stored)
 
     before = commands_a_second(root, urls[0], "meter", 10_000, seconds // 12)
     row = totals(urls)[0]["row"]
