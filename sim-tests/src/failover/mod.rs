@@ -174,6 +174,7 @@ impl<'c> World<'c> {
             copy_after_bytes: *rng.pick(&[500, 5_000]),
             copy_pause_ms: *rng.pick(&[10, 300]),
             erasure_pause_ms: 5_000,
+            padding_messages: 3,
             follower_wait_ms: 2_000,
             confirm_ms: 6_000,
             save_bytes: *rng.pick(&[100, 100_000]),

@@ -46,7 +46,11 @@ pub(crate) enum Decision {
 
 impl Append {
     pub(crate) fn new(now: Mono, after: u64, message: &Message) -> Self {
-        let (bytes, hash) = message.encode();
+        Self::padded(now, after, message, 0)
+    }
+
+    pub(crate) fn padded(now: Mono, after: u64, message: &Message, zeros: usize) -> Self {
+        let (bytes, hash) = message.encode_padded(zeros);
         Self {
             link: Link { seq: after + 1, hash },
             bytes,

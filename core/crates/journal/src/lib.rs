@@ -47,6 +47,9 @@ pub mod unconfirmed;
 use cloudlysis_machine::InjectedFaults;
 use message::ProcessId;
 
+/// `nats-server` stores a stream in files of at most this size.
+const NATS_BLOCK_BYTES_MAX: usize = 8 << 20;
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     pub process: ProcessId,
@@ -68,6 +71,8 @@ pub struct Limits {
     pub copy_pause_ms: u64,
     /// The shortest time between two copies that only remove the rows of erased aggregates.
     pub erasure_pause_ms: u64,
+    /// The number of padded messages before a copy that follows an erasure. Each has `piece_bytes`.
+    pub padding_messages: usize,
     /// How long a purge waits for a follower that still needs its messages.
     pub follower_wait_ms: u64,
     /// How long the journal must contradict a store before that counts. A server without its cluster responds with old data.
@@ -82,6 +87,7 @@ impl Limits {
         copy_after_bytes: 64 << 20,
         copy_pause_ms: 50,
         erasure_pause_ms: 3_600_000,
+        padding_messages: NATS_BLOCK_BYTES_MAX / message::PIECE_BYTES_MAX + 1,
         follower_wait_ms: 600_000,
         confirm_ms: 15_000,
         save_bytes: 4 << 20,

@@ -26,6 +26,7 @@ const HASH_BYTES: usize = 16;
 const FIRST: u8 = 1;
 const LAST: u8 = 2;
 const LEVEL: i32 = 1;
+const SKIPPABLE_FRAME: u32 = 0x184D_2A50;
 
 // Creating a compressor takes longer than compressing a small turn. The results do not depend on earlier turns.
 thread_local! {
@@ -100,6 +101,11 @@ impl Message {
     /// The stored bytes, and their hash.
     #[must_use]
     pub fn encode(&self) -> (Bytes, Hash) {
+        self.encode_padded(0)
+    }
+
+    /// The same with this many zeros, in a skippable frame of zstd. Every release ignores them.
+    pub(crate) fn encode_padded(&self, zeros: usize) -> (Bytes, Hash) {
         let flags = (u8::from(self.is_first) * FIRST) | (u8::from(self.is_last) * LAST);
 
         let mut bytes = vec![self.kind.format()];
@@ -111,6 +117,11 @@ impl Message {
         if !self.piece.is_empty() {
             let frame = COMPRESSOR.with_borrow_mut(|compressor| compressor.compress(&self.piece));
             bytes.extend(frame.expect("the buffer is large enough"));
+        }
+        if zeros > 0 {
+            bytes.extend(SKIPPABLE_FRAME.to_le_bytes());
+            bytes.extend(u32::try_from(zeros).expect("not more than a piece").to_le_bytes());
+            bytes.resize(bytes.len() + zeros, 0);
         }
 
         let hash = Hash::of(&bytes[1 + HASH_BYTES..]);
@@ -179,6 +190,15 @@ mod tests {
             previous: Hash([9; 16]),
             piece,
         }
+    }
+
+    #[test]
+    fn padding_is_no_part_of_a_message() {
+        let turn = message(Kind::Turn, Vec::new());
+        let (bytes, hash) = turn.encode_padded(PIECE_BYTES_MAX);
+
+        assert!(bytes.len() > PIECE_BYTES_MAX);
+        assert_eq!(Message::decode(&bytes), Ok((turn, hash)));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::world::{Node, World, copy_folder};
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::Command;
 use serde_json::{Value, json};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// It gets the address from the result of its child, and the child from a view.
 const FAREWELL: &str = "
@@ -73,13 +73,6 @@ fn unclean_places(report: &Value) -> Vec<&str> {
     places.filter_map(|place| place["place"].as_str()?.split(" in ").next()).collect()
 }
 
-/// The files with the address, without the block of a journal in which `nats-server` keeps purged messages. The report names that.
-fn unnamed_files(world: &World) -> Vec<PathBuf> {
-    let mut files = files_with_address(world.dir());
-    files.retain(|file| !file.parent().is_some_and(|folder| folder.ends_with("streams/PARTITION_0/msgs")));
-    files
-}
-
 async fn nothing_is_left(mut world: World, journal: &str) {
     let mut postgres = Postgres::create().await;
     let (gateway, mut nodes) = start_nodes(&world, journal, &postgres).await;
@@ -134,7 +127,7 @@ async fn nothing_is_left(mut world: World, journal: &str) {
     )
     .await;
     eventually("no file has the address", async || {
-        let files = unnamed_files(&world);
+        let files = files_with_address(world.dir());
         if files.is_empty() { Ok(()) } else { Err(format!("{files:?}")) }
     })
     .await;
@@ -148,7 +141,7 @@ async fn nothing_is_left(mut world: World, journal: &str) {
         "restored",
     )
     .await;
-    assert_eq!(unnamed_files(&world), Vec::<&Path>::new());
+    assert_eq!(files_with_address(world.dir()), Vec::<&Path>::new());
     assert!(!compressed_rows_have_address(&world.data("restored/runner")));
 }
 

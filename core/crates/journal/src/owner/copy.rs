@@ -8,6 +8,9 @@
 //! A copy goes through all tables in key order, between the turns. Each row is either copied, or written by a turn after the
 //! copy began. The next owner continues an unfinished copy. The journal has up to about three times the size of a copy.
 //!
+//! `nats-server` keeps purged messages in the file that has the first remaining one. So after an erasure, empty turns with
+//! padding fill a whole file before the copy begins.
+//!
 //! - INV-JRN-5: after its first copy, the journal alone gives the store.
 
 use super::Owner;
@@ -93,6 +96,7 @@ impl Owner {
         let limits = self.config.limits;
         let Some(copy) = &self.position.unfinished_copy else {
             self.copier.erasure_at = now.plus_ms(limits.erasure_pause_ms);
+            self.pad_after_erasure();
             self.push(Kind::CopyBegin, Vec::new());
             return Ok(());
         };
@@ -106,6 +110,19 @@ impl Owner {
         }
         self.copier.rows_at = now.plus_ms(limits.copy_pause_ms);
         Ok(())
+    }
+
+    /// The queue is empty, so no other turn comes between the padding and the copy.
+    fn pad_after_erasure(&mut self) {
+        let copy_began = self.position.copy.as_ref().map_or(0, |copy| copy.began);
+        if self.position.aggregate_erased.max(self.position.tenant_erased) <= copy_began {
+            return;
+        }
+
+        self.padded_entries = self.config.limits.padding_messages;
+        for _ in 0..self.padded_entries {
+            self.push(Kind::Turn, Vec::new());
+        }
     }
 
     /// The sequence of the first message that the journal needs. `None` if it needs all.

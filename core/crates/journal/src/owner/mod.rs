@@ -41,6 +41,8 @@ pub struct Owner {
     queue: VecDeque<Entry>,
     /// The bytes of its writes that are stored.
     offset: usize,
+    /// How many entries at the front of the queue are padding.
+    padded_entries: usize,
     /// Its piece that is in flight, with the offset behind it.
     append: Option<(Append, usize)>,
     /// When the last stored message was first sent.
@@ -88,6 +90,7 @@ impl Owner {
             position,
             queue: VecDeque::new(),
             offset: 0,
+            padded_entries: 0,
             append: None,
             sent_at,
             runs: 0,
@@ -212,7 +215,8 @@ impl Owner {
             previous: self.confirmed().hash,
             piece: writes[self.offset..end].to_vec(),
         };
-        (Append::new(now, self.confirmed().seq, &message), end)
+        let zeros = if self.padded_entries > 0 { self.config.limits.piece_bytes } else { 0 };
+        (Append::padded(now, self.confirmed().seq, &message, zeros), end)
     }
 
     /// # Errors
@@ -251,6 +255,7 @@ impl Owner {
 
         let Some(entry) = self.queue.pop_front_if(|entry| entry.writes.len() == end) else { return };
         self.offset = 0;
+        self.padded_entries = self.padded_entries.saturating_sub(1);
         let had_split = self.position.has_unfinished_split;
         self.position.add(&entry, append.link).expect("this process has encoded the writes");
 

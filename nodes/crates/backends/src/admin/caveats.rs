@@ -34,14 +34,21 @@ impl Installation<'_> {
                 "aggregates to which a saga has sent it: `cloudlysis simulate` finds the personal fields",
             ),
             (has_sagas, "signals, effects and results in the workflow streams, until they expire"),
-            (!has_personal, "errors of programs, because no aggregate names `personal` fields"),
+            (
+                !has_personal,
+                "errors of programs in logs and dead letters, because no aggregate names `personal` fields",
+            ),
+            (
+                has_personal && app.version() > 1,
+                "errors of programs in logs, if an earlier version named no `personal` fields",
+            ),
             (
                 has_sagas && !has_personal,
-                "responses of earlier runs, and sagas that have only sent it commands, for the same reason",
+                "stored responses of services, and sagas that have only sent it commands, for the same reason",
             ),
             (
                 has_computed_upstream,
-                "the names of computed upstreams, until two minutes after their last pause; without `personal`, until a call succeeds",
+                "names of circuit breakers that are computed from it, until two minutes after their last pause; without `personal`, until a call succeeds",
             ),
             (!app.effects.is_empty(), "the services that were called, and the errors of calls in logs"),
             (
@@ -55,10 +62,6 @@ impl Installation<'_> {
             (
                 has_built_in_server,
                 "the files of the built-in NATS server, until it logs that its log contains no copies of deleted messages",
-            ),
-            (
-                !has_built_in_server && has_sagas,
-                "the oldest block of a journal in the files of `nats-server`",
             ),
             (
                 is_replicated,
