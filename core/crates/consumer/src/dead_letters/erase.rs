@@ -12,7 +12,7 @@ use cloudlysis_machine::store::{ReadTxn, Table, WriteBatch};
 use cloudlysis_machine::time::Wall;
 use cloudlysis_machine::wire::id::TenantId;
 use cloudlysis_machine::wire::subject::tenant_of;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Whether a tenant was erased.
 type IsErased<'e> = &'e mut dyn FnMut(&TenantId) -> bool;
@@ -61,7 +61,7 @@ pub fn erase(
                 return Ok(true);
             }
             forget_selections(is_erased, txn, batch)?;
-            replace_examples(txn, batch)?;
+            remove_examples(txn, batch)?;
             return Ok(false);
         };
 
@@ -175,30 +175,12 @@ fn forget_selections(is_erased: IsErased<'_>, txn: &dyn ReadTxn, batch: &mut Wri
     Ok(())
 }
 
-/// The example of a group may quote a message that was removed. It is replaced by the detail of another message.
-fn replace_examples(txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<(), Halt> {
-    let mut examples = BTreeMap::new();
+/// An earlier release may have quoted a removed message as the example of a group.
+fn remove_examples(txn: &dyn ReadTxn, batch: &mut WriteBatch) -> Result<(), Halt> {
     for row in GROUPS.rows(txn, b"") {
         let (id, group) = row?;
-        examples.insert(String::from_utf8_lossy(&id).into_owned(), group);
-    }
-
-    // By group: the detail of its first key that differs from the example, and whether a key still has the example.
-    let mut first = BTreeMap::new();
-    let mut valid = BTreeSet::new();
-    for row in KEYS.rows(txn, b"") {
-        let (_, row) = row?;
-        if examples.get(&row.group).is_some_and(|group| group.example == row.cause.detail) {
-            valid.insert(row.group);
-        } else {
-            first.entry(row.group).or_insert(row.cause.detail);
-        }
-    }
-
-    first.retain(|group, _| !valid.contains(group));
-    for (id, example) in first {
-        if let Some(group) = examples.remove(&id) {
-            batch.put(Table::DeadLetterGroup, id.as_bytes(), &GroupRow { example, ..group }.encode());
+        if group.example != group.pattern {
+            batch.put(Table::DeadLetterGroup, &id, &group.encode());
         }
     }
     Ok(())

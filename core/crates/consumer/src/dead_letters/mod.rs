@@ -306,7 +306,7 @@ impl DeadLetters {
             None => GroupRow {
                 kind: key.cause.kind.clone(),
                 pattern: key.cause.pattern(),
-                example: key.cause.detail.clone(),
+                example: String::new(),
                 definition: definition.map(str::to_owned),
                 keys: 0,
                 messages: 0,

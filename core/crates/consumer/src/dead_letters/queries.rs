@@ -1,7 +1,7 @@
 //! Queries for operators: groups, blocked keys and dead letters, one page at a time, from committed rows.
 
 use super::cause::Cause;
-use super::rows::{Edited, GroupRow, KeyRow, MessageRow};
+use super::rows::{Edited, GroupRow, KEYS, KeyRow, MessageRow};
 use super::selection::{Selection, SelectionId};
 use super::{DeadLetterKey, DeadLetters, Subject};
 use crate::of_tenant::OfTenant;
@@ -63,7 +63,7 @@ pub struct Group {
     pub kind: String,
     /// The common part of the details of all causes.
     pub pattern: String,
-    /// The detail of one of the causes.
+    /// The detail of one of the causes, or the pattern if the first keys of the table have none of them.
     pub example: String,
     /// The hash of the definition that could not apply the messages, if there is one.
     pub definition: Option<String>,
@@ -143,10 +143,17 @@ impl DeadLetters {
     /// # Errors
     /// When a row cannot be read.
     pub fn groups(txn: &dyn ReadTxn, after: &str, max: usize) -> Result<Page<Group>, Halt> {
+        let mut details = BTreeMap::new();
+        for row in KEYS.rows(txn, b"").take(SCANNED_MAX) {
+            let (_, KeyRow { group, cause, .. }) = row?;
+            details.entry(group).or_insert(cause.detail);
+        }
+
         page(txn, Table::DeadLetterGroup, after, max, |key, row| {
-            let GroupRow { kind, pattern, example, definition, keys, messages, since, last } =
+            let GroupRow { kind, pattern, definition, keys, messages, since, last, .. } =
                 GroupRow::decode(row)?;
             let group = String::from_utf8_lossy(key).into_owned();
+            let example = details.remove(&group).unwrap_or_else(|| pattern.clone());
             Ok(Some(Group { group, kind, pattern, example, definition, keys, messages, since, last }))
         })
     }

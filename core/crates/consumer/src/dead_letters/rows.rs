@@ -28,6 +28,7 @@ pub(super) struct KeyRow {
 pub(super) struct GroupRow {
     pub(super) kind: String,
     pub(super) pattern: String,
+    /// Earlier releases require it, and have quoted a message here. That could outlast an erasure, so it repeats the pattern.
     pub(super) example: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) definition: Option<String>,
@@ -89,8 +90,9 @@ impl KeyRow {
 }
 
 impl GroupRow {
-    pub(super) fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a record serialises")
+    pub(super) fn encode(mut self) -> Vec<u8> {
+        self.example.clone_from(&self.pattern);
+        serde_json::to_vec(&self).expect("a record serialises")
     }
 
     pub(super) fn decode(row: &[u8]) -> Result<Self, Halt> {

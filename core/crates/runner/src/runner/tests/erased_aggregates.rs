@@ -7,6 +7,7 @@ use super::{Config, Dispatch, Mode, Source, Status, World, config, order_events,
 use crate::runner::erasure_report::remains;
 use crate::saga::Verb;
 use crate::saga::queries::WaitCause;
+use cloudlysis_consumer::dead_letters::DeadLetters;
 use cloudlysis_delivery::effect::LedgerRow;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::testkit::quick_or_full;
@@ -242,6 +243,19 @@ fn a_dead_letter_of_the_outbox_is_listed_although_its_call_was_made() {
     world.acks_are_lost = false;
     world.live(60_000);
     assert!(!world.has_text(SECRET) && left(&world).is_empty());
+}
+
+#[test]
+fn the_group_of_a_dead_letter_does_not_quote_it_after_its_erasure() {
+    let mut world = World::with_personal_saga();
+    world.place_with("o-1", SECRET, CANNOT_START);
+    world.place_with("o-2", "ben@example.com", CANNOT_START);
+    world.store_erasure("o-1");
+    world.live(5_000);
+
+    let groups = DeadLetters::groups(&world.harness.store, "", 10).expect("reads").items;
+    assert!(matches!(&groups[..], [only] if only.example.contains("ben@")), "{groups:?}");
+    assert!(!world.has_text(SECRET));
 }
 
 #[test]
