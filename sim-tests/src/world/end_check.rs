@@ -256,7 +256,7 @@ fn failed_removals(rows: &dyn ReadTxn) -> Result<u64, Halt> {
             instance.status != Status::Completed
                 || instance.works.iter().any(|work| work.state != WorkState::Done)
         });
-        failed += u64::from(reason == Reason::RemovalFailed && has_failed);
+        failed += u64::from(matches!(reason, Reason::RemovalFailed | Reason::RemovalLost) && has_failed);
     }
     Ok(failed)
 }

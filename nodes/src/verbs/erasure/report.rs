@@ -213,6 +213,9 @@ impl Report {
                 Reason::RemovalFailed => {
                     "the erasure has started it, and it was killed or compensated, or a step has failed after its end: correct the cause, and use `cloudlysis saga restart`"
                 }
+                Reason::RemovalLost => {
+                    "it has not done its work for this erasure, and a restart would not do it: do that by hand; it is listed until the retention of sagas ends"
+                }
             };
             Place::listed(format!("saga {saga} {correlation}"), None, remedy)
         };

@@ -123,8 +123,8 @@ impl ProjectionDef {
         let promote = fields
             .optional("promote")
             .and_then(|node| reader.one_of(node, "promotion", ["auto", "manual"].into_iter()));
-        let on_erasure = fields
-            .optional(ON_ERASURE)
+        let on_erasure_node = fields.optional(ON_ERASURE);
+        let on_erasure = on_erasure_node
             .and_then(|node| reader.one_of(node, "reaction to erasures", ["rebuild", "keep"].into_iter()));
         let schema = schemas::read_only(fields.optional("schemas"), "row", reader);
         shared_definitions::accept(&mut fields);
@@ -162,7 +162,7 @@ impl ProjectionDef {
             .as_object_mut()?
             .retain(|field, _| !["indexes", "references", "promote", ON_ERASURE].contains(&field.as_str()));
         let hash = hash_of(&manifest);
-        Some(Self {
+        let view = Self {
             name: name?,
             indexes,
             references,
@@ -178,7 +178,13 @@ impl ProjectionDef {
             schema,
             hash,
             names: EventNames::default(),
-        })
+        };
+
+        if let Some(node) = on_erasure_node.filter(|_| view.keeps_erased && view.has_row_per_aggregate()) {
+            let message = "this view has one row for each aggregate, and an erasure always deletes that row";
+            reader.warning(node.span, message.into(), Some(format!("remove `{ON_ERASURE}`")));
+        }
+        Some(view)
     }
 
     /// What its programs read, each with a name that does not change.

@@ -44,6 +44,7 @@ use crate::program::reader::{Fields, Reader};
 use crate::program::{Expected, shared_definitions};
 use crate::source::yaml::{Key, Node, Span};
 use cloudlysis_machine::CollectTree;
+use cloudlysis_machine::wire::envelope::ERASED;
 use cloudlysis_machine::wire::id::{Name, derive_hex};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -173,7 +174,7 @@ impl SagaDef {
         let hash = derive_hex(&["saga", &canonical]);
         let starts_on_schedules = starts_on_schedules.into_keys().collect_tree();
         let name = name?;
-        Some(Self {
+        let saga = Self {
             name,
             correlate,
             starts_on,
@@ -198,7 +199,23 @@ impl SagaDef {
             found_fields: BTreeMap::new(),
             lost_fields: BTreeMap::new(),
             works,
-        })
+        };
+
+        if let Some(node) = starts_node.filter(|_| saga.may_ignore_erasure()) {
+            let message = "a finished instance would ignore `erased`, and leave its work undone";
+            reader.warning(node.span, message.into(), Some("add `runs: many`".into()));
+        }
+        Some(saga)
+    }
+
+    /// Whether `erased` starts it, and another start may have had the same id.
+    fn may_ignore_erasure(&self) -> bool {
+        let has_one_start = self.starts_on.len() == 1 && self.starts_on_schedules.is_empty();
+        let may_share_id = |kind| !has_one_start || !self.correlates_by_id(kind);
+
+        !self.has_many_runs
+            && !self.starts_on_parent
+            && self.starts_on.iter().any(|(kind, event)| event.as_str() == ERASED && may_share_id(kind))
     }
 
     /// Finds the event type of this definition, and the correlation expression, for an event that is stored with this name.

@@ -31,7 +31,7 @@ use crate::saga::index::lookup::{Found, Lookup};
 use crate::saga::instance::compressed;
 use crate::saga::keys::{self, Source};
 use crate::saga::recovery::erase_kept_messages;
-use crate::saga::removals::REMOVALS;
+use crate::saga::removals::{REMOVALS, Removal};
 use crate::saga::sources::rows as source_rows;
 use crate::saga::store::{earlier_runs, erase};
 use crate::saga::{Incoming, Instance, InstanceKey, Sagas, Sources, cause_of};
@@ -88,6 +88,8 @@ struct Search {
     unerased_since: Option<Wall>,
     /// A removal may be deferred. Nothing says when it no longer is.
     awaits_deferred: bool,
+    /// The earliest end of the retention of a failed removal.
+    next_expiry: Option<Wall>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -153,6 +155,9 @@ impl Erasures {
         self.has_rows = Table::Erasure.has_any(txn, b"")?;
         self.unerased_since = search.unerased_since;
         self.pass = Pass::default();
+        if let Some(at) = search.next_expiry {
+            self.pass.schedule(self.paused_until.max(now.mono.plus_ms(at.ms_since(now.wall))));
+        }
         if self.needs_pass || search.awaits_deferred {
             self.check_again(now);
         }
@@ -234,6 +239,7 @@ impl Search {
             after: Vec::new(),
             unerased_since: None,
             awaits_deferred: false,
+            next_expiry: None,
         }
     }
 
@@ -466,8 +472,11 @@ impl Search {
             let progress = removal.progress(cx.txn())?;
 
             // Later runs can keep an instance for ever, so a failure has a retention of its own.
-            let has_expired = progress == Progress::Failed
-                && removal.failed_at.is_some_and(|at| now.wall.ms_since(at) >= retention_ms);
+            let has_failed = matches!(progress, Progress::Failed | Progress::Lost);
+            let failed_at = has_failed.then(|| removal.failed_at.unwrap_or(now.wall));
+            let expiry = failed_at.map(|at| Wall::from_ms(at.as_ms().saturating_add(retention_ms)));
+            let has_expired = expiry.is_some_and(|at| at <= now.wall);
+
             // Injected fault: every removal counts as ended.
             if progress == Progress::Ended
                 || has_expired
@@ -476,6 +485,12 @@ impl Search {
                 cx.delete(Table::Erasure, &position);
                 Times::note_change(now, &position, injected, cx)?;
             } else {
+                // A restart for another erasure would hide the failure.
+                if has_failed && removal.failed_at.is_none() {
+                    REMOVALS.put(&position, &Removal { failed_at: Some(now.wall), ..removal }, cx);
+                }
+
+                self.next_expiry = self.next_expiry.into_iter().chain(expiry).min();
                 self.awaits_deferred |= progress == Progress::Deferred;
                 self.note_unfinished(
                     Times::read(&position, cx.txn())?.map_or(now.wall, |times| times.began_at),
@@ -528,15 +543,20 @@ impl Runner {
         };
         let Some(key) = DeadLetterKey::events(saga, &message.subject) else { return Ok(()) };
 
-        let EventMessage { tenant, aggregate, id, events, .. } = erasure;
-        let trigger = Trigger::Event { aggregate: aggregate.clone(), event: events[0].kind.clone() };
-        if !self.sagas.definitions.current(saga).is_some_and(|current| is_start(current, &trigger)) {
+        if !self.starts_on_erasure(saga, &erasure) {
             return Ok(());
         }
 
         // The id of the instance is unknown, so that of the aggregate stands for it.
+        let EventMessage { tenant, aggregate, id, .. } = erasure;
         self.sagas.instances.add_removal((&tenant, saga, &id), &(aggregate, id.clone()), cx);
         let cause = (!self.is_blocked(Some(&key), cx.txn())?).then_some(cause);
         self.dead_letter_for_saga(now, (saga, &key), &message.as_new(None), cause, cx)
+    }
+
+    pub(super) fn starts_on_erasure(&self, saga: &Name, erasure: &EventMessage) -> bool {
+        let event = erasure.events[0].kind.clone();
+        let trigger = Trigger::Event { aggregate: erasure.aggregate.clone(), event };
+        self.sagas.definitions.current(saga).is_some_and(|current| is_start(current, &trigger))
     }
 }

@@ -56,6 +56,8 @@ pub enum Reason {
     RemovalOpen,
     /// The same, but it has ended without doing all its work.
     RemovalFailed,
+    /// The same, but a restart would not do that work: the start was ignored or discarded, or another run has followed.
+    RemovalLost,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -136,6 +138,7 @@ fn removals(txn: &dyn ReadTxn, prefix: &[u8], after: &[u8], max: usize) -> Resul
         let removal = REMOVALS.decode(&row)?;
         let reason = match removal.progress(txn)? {
             Progress::Failed => Reason::RemovalFailed,
+            Progress::Lost => Reason::RemovalLost,
             // One that has ended is listed until a pass records the time.
             Progress::Deferred | Progress::Open | Progress::Ended => Reason::RemovalOpen,
         };

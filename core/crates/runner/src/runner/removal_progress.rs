@@ -13,7 +13,10 @@ pub(crate) enum Progress {
     /// It has not started, and its start may be among the deferred messages.
     Deferred,
     Open,
+    /// A restart of its instance begins it again.
     Failed,
+    /// It has failed too, but no run of its instance belongs to it.
+    Lost,
     Ended,
 }
 
@@ -23,6 +26,10 @@ impl Removal {
         let instance = queries::row(txn, tenant, saga, correlation)?;
         if self.is_start_blocked(txn)? {
             return Ok(Progress::Open);
+        }
+
+        if self.failed_at.is_some() {
+            return Ok(self.failure_in(instance.as_ref()));
         }
 
         let is_own_run = instance.as_ref().is_some_and(|instance| self.is_current_run_of(instance));
@@ -36,13 +43,18 @@ impl Removal {
             || inbox::messages(&key, &instance, txn)?.iter().any(|message| self.is_started_by(message))
             || earlier_runs::has_open_step_for(&self.erased, &key, txn)?;
 
-        Ok(if self.failed_at.is_some() || (is_own_run && instance.has_failed_as_removal()) {
-            Progress::Failed
+        Ok(if is_own_run && instance.has_failed_as_removal() {
+            self.failure_in(Some(&instance))
         } else if is_open {
             Progress::Open
         } else {
             Progress::Ended
         })
+    }
+
+    fn failure_in(&self, instance: Option<&Instance>) -> Progress {
+        let last = instance.and_then(|instance| instance.erasure.as_ref());
+        if last == Some(&self.erased) { Progress::Failed } else { Progress::Lost }
     }
 
     /// Without `runs: many`, one run can get the start events of several erasures. It names only the last one.

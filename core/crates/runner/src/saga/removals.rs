@@ -7,15 +7,15 @@
 //!                                       └────────────── restart ───────────┘
 //! ```
 //!
-//! A removal has failed if it was killed or compensated, or if a step has failed after its end. The end of a child is
-//! the outcome of a step, so its parent decides whether that is a failure.
+//! A removal has failed if its start was ignored or discarded, if it was killed or compensated, or if a step has failed after
+//! its end. The end of a child is the outcome of a step, so its parent decides whether that is a failure.
 //!
 //! Durable: a row in `erasure` for each removal. It is written in the commit that sends or receives the start.
 //!
 //! - INV-ERS-4: an erasure is not clean while a saga that it has started is open, or a descendant of that saga.
 
 use super::keys::{self, InstanceKey, Source};
-use super::{Incoming, Instance, Status};
+use super::{Incoming, Instance, InstanceEvent, Status};
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
 use cloudlysis_machine::{Result, StoreCx, Table, Wall};
@@ -27,7 +27,7 @@ pub(crate) const REMOVALS: TypedTable<Removal> = TypedTable::json(Table::Erasure
 pub(crate) struct Removal {
     pub(crate) instance: (TenantId, Name, EntityId),
     pub(crate) erased: Source,
-    /// Set for a failure that the row of the instance does not show: of a step after its end, or of an earlier run.
+    /// Set for a failure that the row of the instance does not show, or may not show after its next run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failed_at: Option<Wall>,
 }
@@ -55,6 +55,13 @@ pub(crate) fn add_if_new(message: &Incoming, cx: &mut StoreCx<'_>) -> Result<boo
 
 pub(crate) fn record_failure(now: Wall, key: InstanceKey<'_>, erased: &Source, cx: &mut StoreCx<'_>) {
     stage(key, erased, Some(now), cx);
+}
+
+/// Records that no program will run for this message, if it starts a removal.
+pub(crate) fn record_lost_start(now: Wall, start: &InstanceEvent, cx: &mut StoreCx<'_>) {
+    if let Some(erased) = start.erasure() {
+        record_failure(now, start.subject(), &erased, cx);
+    }
 }
 
 impl Instance {

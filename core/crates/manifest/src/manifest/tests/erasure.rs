@@ -22,6 +22,9 @@ commands: { add: { events: [{ type: added, payload: = command.payload }] } }
 events: { added: {} }
 ";
 
+const ROW_IS_DELETED: &str =
+    "this view has one row for each aggregate, and an erasure always deletes that row";
+
 /// The messages of the errors, or else of the warnings.
 fn findings(customer: &str, (path, text): (&str, &str)) -> Vec<String> {
     let files = [("app.yaml", "app: a"), ("aggregates/customer.yaml", customer), (path, text)];
@@ -56,7 +59,7 @@ fn a_view_that_would_keep_a_personal_field_is_named() {
         "{ steps: { a: event.payload.?email, b: a }, set: { to: = b } }",
     ] {
         assert_eq!(view("event.payload.city", project, ""), kept_by("view `v`"), "{project}");
-        assert_eq!(view("event.aggregate_id", project, ""), [""; 0], "{project}");
+        assert_eq!(view("event.aggregate_id", project, ""), [ROW_IS_DELETED], "{project}");
         assert_eq!(
             view("event.payload.city", project, erased),
             kept_by("view `v`"),
@@ -257,4 +260,21 @@ fn a_client_cannot_forge_an_erasure() {
     assert!(decide(json!({ "by": "anna" })).is_ok());
     let error = decide(json!({ "aggregate_erased": true })).expect_err("it is reserved");
     assert!(error.to_string().contains("`aggregate_erased` is reserved"), "{error}");
+}
+
+#[test]
+fn a_saga_that_may_ignore_an_erasure_is_a_finding() {
+    for (starts, id, runs, is_found) in [
+        ("customer.erased", "event.aggregate_id", "one", false),
+        ("customer.erased", "\"'all'\"", "one", true),
+        ("customer.erased, customer.closed", "event.aggregate_id", "one", true),
+        ("customer.erased, customer.closed", "\"'all'\"", "many", false),
+    ] {
+        let saga = format!(
+            "saga: forget\nruns: {runs}\nstarts_on: [{starts}]\ncorrelate: {{ customer.erased: {id}, customer.closed: {id} }}\n\
+             on_event: {{ customer.erased: {{ complete: true }}, customer.closed: {{ complete: true }} }}"
+        );
+        let found = findings(CUSTOMER, ("sagas/forget.yaml", &saga));
+        assert_eq!(found.iter().any(|message| message.contains("would ignore `erased`")), is_found, "{saga}");
+    }
 }

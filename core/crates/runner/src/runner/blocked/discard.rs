@@ -22,18 +22,18 @@ use crate::runner::route::outcomes::{ResultFor, end_from_result};
 use crate::runner::route::rows;
 use crate::runner::{Cx, Mode};
 use crate::saga::registry::faults;
-use crate::saga::{Incoming, ReactionOutcome, TimerFired, WorkEnded};
+use crate::saga::{Incoming, ReactionOutcome, TimerFired, WorkEnded, removals};
 use cloudlysis_consumer::dead_letters::{Cause, DeadLetter, DeadLetterKey, DeadLetters, Subject};
 use cloudlysis_delivery::effect::{Arrival, Ended};
 use cloudlysis_delivery::outbox::{Body, Entry, Origin, WorkRef};
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::{
-    EffectOutcome, EffectResult, JobCancellation, Occurrence, SagaRef, WorkflowEvent,
+    EffectOutcome, EffectResult, EventMessage, JobCancellation, Occurrence, SagaRef, WorkflowEvent,
 };
 use cloudlysis_machine::wire::headers::Headers;
 use cloudlysis_machine::wire::subject::Route;
 use cloudlysis_machine::{Now, ReadTxn, Result, json};
-use cloudlysis_manifest::manifest::WorkOutcome;
+use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
 use serde_json::{Value, json};
 
 /// The saga that an effect message names, if any. The rest of the message may be impossible to decode.
@@ -83,6 +83,12 @@ impl Runner {
         match key.subject() {
             Some(Subject::Instance { .. }) => {
                 let incoming = json::decode_value::<Incoming>(&message.payload).ok();
+                // If a child never begins, its parent decides whether that is a failure.
+                let event = incoming.as_ref().and_then(Incoming::happened);
+                if let Some(event) = event.filter(|event| event.trigger != Trigger::PARENT_STARTED) {
+                    removals::record_lost_start(now.wall, event, cx);
+                }
+
                 match incoming.and_then(|incoming| incoming.dropped(reason)) {
                     // The parent of a discarded start has its own order of messages.
                     Some(dropped) if !is_for(key, &dropped) => {
@@ -104,8 +110,18 @@ impl Runner {
                 // No work item waits for an event of an aggregate.
                 Some(Source::Events) | None => Ok(()),
             },
-            // The saga never sees the event, and does not wait for it.
-            Some(Subject::Events { .. }) | None => Ok(()),
+            // The saga never sees the event. Only an erasure waits for it.
+            Some(Subject::Events { saga, .. }) => {
+                let body = message.payload.to_string();
+                if let Some(erasure) = EventMessage::decode_erasure(&message.subject, body.as_bytes())
+                    && self.starts_on_erasure(&saga, &erasure)
+                {
+                    let EventMessage { tenant, aggregate, id, .. } = erasure;
+                    removals::record_failure(now.wall, (&tenant, &saga, &id), &(aggregate, id.clone()), cx);
+                }
+                Ok(())
+            }
+            None => Ok(()),
         }
     }
 

@@ -15,6 +15,7 @@ const RETENTION_MS: u64 = 60_000;
 
 const OPEN: [Reason; 1] = [Reason::RemovalOpen];
 const FAILED: [Reason; 1] = [Reason::RemovalFailed];
+const LOST: [Reason; 1] = [Reason::RemovalLost];
 
 fn removal(id: &str, program: &str) -> String {
     format!(
@@ -93,7 +94,7 @@ fn a_killed_removal_is_listed_until_it_completes_after_a_restart_or_its_retentio
         assert_eq!(reasons(&mut world, "o-1"), FAILED);
 
         if is_restarted {
-            restart(&mut world);
+            restart(&mut world, "o-1");
             assert_eq!(reasons(&mut world, "o-1"), OPEN);
         }
         world.live(if is_restarted { 10_000 } else { RETENTION_MS });
@@ -102,11 +103,11 @@ fn a_killed_removal_is_listed_until_it_completes_after_a_restart_or_its_retentio
     }
 }
 
-fn restart(world: &mut World) {
+fn restart(world: &mut World, id: &str) {
     let instance = saga::Restart {
         tenant: tenant("acme"),
         saga: "odd".parse().expect("a name"),
-        correlation: "o-1".parse().expect("an id"),
+        correlation: id.parse().expect("an id"),
         reason: reason(),
         restarts: 0,
         dry_run: false,
@@ -120,7 +121,7 @@ fn restart(world: &mut World) {
 #[test]
 fn a_step_for_which_a_removal_does_not_wait_must_succeed() {
     // With the shared id, the next run replaces each one before its step has ended.
-    for (id, runs) in [("event.aggregate_id", "one"), ("'all'", "many")] {
+    for (id, runs, failed) in [("event.aggregate_id", "one", FAILED), ("'all'", "many", LOST)] {
         let program = format!("{{ work: [{STEP}], complete: true }}\nruns: {runs}");
         let mut world = world_of(&removal(id, &program));
         world.services.aggregates_are_down = true;
@@ -130,7 +131,7 @@ fn a_step_for_which_a_removal_does_not_wait_must_succeed() {
 
         world.services.aggregates_are_down = false;
         world.live(10_000);
-        assert_eq!(orders.map(|order| reasons(&mut world, order)), [&FAILED[..], &[], &[]], "{runs}");
+        assert_eq!(orders.map(|order| reasons(&mut world, order)), [&failed[..], &[], &[]], "{runs}");
     }
 }
 
@@ -143,7 +144,7 @@ fn each_run_of_a_shared_instance_counts_for_its_own_erasure() {
 
     kill(&mut world, "all");
     world.live(10_000);
-    assert_eq!(orders.map(|order| reasons(&mut world, order)), [&FAILED[..], &[], &OPEN]);
+    assert_eq!(orders.map(|order| reasons(&mut world, order)), [&LOST[..], &[], &OPEN]);
 
     let first = unerased(&world.harness.store, None, b"", 1).expect("reads");
     let others = unerased(&world.harness.store, None, &first[0].position, 9).expect("reads");
@@ -158,6 +159,28 @@ fn each_run_of_a_shared_instance_counts_for_its_own_erasure() {
 }
 
 #[test]
+fn a_start_that_a_finished_instance_ignores_is_listed() {
+    let mut world = world_of(&removal("'all'", "{ complete: true }"));
+    let orders = ["o-1", "o-2"];
+    orders.iter().for_each(|order| world.store_erasure(order));
+    assert_eq!(orders.map(|order| reasons(&mut world, order)), [&[], &LOST[..]]);
+}
+
+#[test]
+fn a_restart_does_not_hide_the_failure_of_the_other_starts_of_its_run() {
+    let mut world = world_of(&removal("'all'", WAITS));
+    let orders = ["o-1", "o-2", "o-3"];
+    orders.iter().for_each(|order| world.store_erasure(order));
+    assert_eq!(orders.map(|order| reasons(&mut world, order)), [OPEN; 3]);
+
+    kill(&mut world, "all");
+    world.live(2_000);
+    restart(&mut world, "all");
+    world.live(12_000);
+    assert_eq!(orders.map(|order| reasons(&mut world, order)), [&[], &LOST[..], &LOST]);
+}
+
+#[test]
 fn a_start_that_is_a_dead_letter_stays_and_is_listed() {
     let fails = "string(1 / (event.version - 3))";
     let repaired = removal("event.aggregate_id", "{ complete: true }");
@@ -169,6 +192,12 @@ fn a_start_that_is_a_dead_letter_stays_and_is_listed() {
         let mut world = world_of(&broken);
         world.store_erasure("o-1");
         assert_eq!((reasons(&mut world, "o-1"), world.blocked_keys().len()), (OPEN.to_vec(), 1), "{broken}");
+
+        let mut discarding = world.clone();
+        discarding.discard_all();
+        assert_eq!(reasons(&mut discarding, "o-1"), LOST, "{broken}");
+        discarding.live(RETENTION_MS);
+        assert_eq!(reasons(&mut discarding, "o-1"), []);
 
         let mut world = world.restarted_with(&repaired);
         world.replay_with(true);

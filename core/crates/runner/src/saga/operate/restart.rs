@@ -16,7 +16,7 @@ use crate::saga::holds::Decision;
 use crate::saga::registry::{faults, marks};
 use crate::saga::store::{PriorState, responses};
 use crate::saga::transition::{NotApplied, Transition};
-use crate::saga::{Instance, InstanceEvent, Owned, Sagas, keys};
+use crate::saga::{Instance, InstanceEvent, Owned, Sagas, keys, removals};
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
@@ -136,6 +136,9 @@ impl Sagas {
         // The instance leaves the index of finished rows, and is stored like a new one.
         cx.mark(marks::SAGA_RESTARTED);
         responses::remember_all((tenant, saga, correlation), &finished, cx)?;
+        if let Some(erased) = finished.erasure.as_ref().filter(|_| finished.has_failed_as_removal()) {
+            removals::record_failure(now.wall, (tenant, saga, correlation), erased, cx);
+        }
         if let Some(erased) = &instance.erasure {
             self.instances.add_removal((tenant, saga, correlation), erased, cx);
         }

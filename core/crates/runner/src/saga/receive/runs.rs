@@ -165,6 +165,7 @@ impl Sagas {
 
         cx.mark(marks::SAGA_ABSORBED);
         finished.starts.remember(cause);
+        removals::record_lost_start(now.wall, happened, cx);
         let ignored = finished.ignore_start(happened);
         finished.record(now, key, Received::message(trigger, event), cx);
 
