@@ -285,7 +285,8 @@ impl<'a> EventChecks<'a> {
 
     /// A view that changes alone is probably corrected on purpose. Otherwise it may apply a new rule to earlier work.
     fn compare_rows(&mut self, history: &History, view: &Name, rows: [&BTreeMap<EntityId, Value>; 2]) {
-        let (active, next) = (self.active, self.next);
+        let active = self.active;
+        let next = self.next;
         let is_kept = |field: &&str| active.keeps_computed_field(next, view, field);
         let Some(field) = values::lost_amounts(rows).into_iter().find(is_kept) else { return };
 

@@ -82,6 +82,20 @@ fn a_plan_says_what_an_erasure_does_to_a_changed_summary() {
     assert!(said(&[total, keeps], &[total], Severity::Warning).contains(is_built_again));
     assert!(said(&[total], &[total, keeps], Severity::Note).contains("view `sums` keeps the events"));
     assert!(!said(&[total], &[], Severity::Note).contains("erased"));
+
+    let changed = said(&[total, keeps], &[total, keeps, ("sum: 0", "sum: 1")], Severity::Warning);
+    assert!(changed.contains("it loses the erased events that it has kept"), "{changed}");
+}
+
+#[test]
+fn a_plan_says_that_a_renamed_command_has_no_imported_rows() {
+    let with =
+        |name: &str| app_with(&[("\ncommands:", &format!("\ncommands:\n  {name}: {{ erase: true }}"))]);
+    let said =
+        |next: &App| messages(&plan_with(&with("give"), next, &OpenWork::default()), Severity::Warning);
+
+    assert!(said(&with("donate")).contains(".give` is carried out again"));
+    assert!(!said(&app_with(&[])).contains("carried out again"));
 }
 
 #[test]

@@ -22,7 +22,7 @@
 use crate::error::FileError;
 use crate::hash::hash;
 use crate::key::{Alias, CellsId, Key, RowId, Tags};
-use crate::key_columns::LongKeys;
+use crate::key_columns::{LongKeys, has_fraction};
 use crate::options::Options;
 use crate::plain::{self, Locale};
 use crate::row::{Command, Fields, MAY_BE_SENT, Reading, Row};
@@ -141,11 +141,13 @@ impl Identities {
         let cells = CellsId::of(self.count_cells(row)?);
         row.key = own.to_string();
         row.cells_key = Some(cells.probe());
+        row.has_ambiguous_key = row.has_unsent_key && row.fields.key.iter().any(|value| has_fraction(value));
         // Each file of rejected rows makes a new attempt.
         row.command_id = own.attempt(hash([rejected_as.as_str()]), cells);
 
         let fingerprint = row.key_in_file.fingerprint.take();
-        let (id, tags) = (row.command_id.clone(), Some(self.tags));
+        let id = row.command_id.clone();
+        let tags = Some(self.tags);
         row.key_in_file =
             Key { id, tags, original: Some(own), fingerprint, is_keyed: true, ..Key::default() };
 

@@ -7,6 +7,7 @@ use crate::options::Options;
 use crate::plain;
 use crate::values::{CellError, ORDERS, read_either};
 use serde_json::Value;
+use unicode_normalization::UnicodeNormalization;
 
 /// A spreadsheet writes zeros for the digits after these.
 const KEPT_DIGITS_MAX: usize = 15;
@@ -27,7 +28,17 @@ pub(crate) fn of_cell(text: &str, options: &Options) -> Result<String, CellError
 
     let date = |order| Some(plain::date_in(text, order)?.to_string());
     let date = read_either(options.date_order, ORDERS, date).map_err(|_| ambiguous("--date-order"))?;
-    Ok(number.or(date).unwrap_or_else(|| text.to_owned()))
+    Ok(number.or(date).unwrap_or_else(|| normalised(text)))
+}
+
+/// The same string for all encodings of an accent, and for all kinds of spaces.
+fn normalised(text: &str) -> String {
+    text.nfc().map(|character| if character.is_whitespace() { ' ' } else { character }).collect()
+}
+
+/// Whether a result of [`of_cell`] is a number with a fraction.
+pub(crate) fn has_fraction(value: &str) -> bool {
+    value.contains('.') && numbers::is_plain(value)
 }
 
 /// The same for a field of a JSON object.

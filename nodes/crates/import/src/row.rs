@@ -14,8 +14,8 @@ pub(crate) const KEY_COLUMN: &str = "import_key";
 pub(crate) const MAY_BE_SENT: &str = "command_id_reused: this row may have been sent before in another form: corrected in a file of rejected \
 rows, or in another notation, such as 007 for 7; if the events of its aggregate lack it, import it alone with a new --id";
 /// The same for a row with key columns.
-const KEY_MAY_BE_SENT: &str = "command_id_reused: an earlier import has sent this key with other values, or an equal row \
-without --key-column; if the events of its aggregate lack this row, import it alone with a new --id";
+const KEY_MAY_BE_SENT: &str = "command_id_reused: an earlier import has sent this key with other values or in another \
+notation, or an equal row without --key-column; if the events of its aggregate lack this row, import it alone with a new --id";
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct Command {
@@ -76,6 +76,8 @@ pub struct Row {
     pub first_equal: Option<String>,
     /// It has a key column that is not in its command. So an equal command may be that of another row.
     pub has_unsent_key: bool,
+    /// That column has a fraction. `1.10` may be another row than `1.1`, or the same one before a spreadsheet has saved it.
+    pub has_ambiguous_key: bool,
     /// What an earlier release may have sent for the same cells, under another schema.
     pub retyped: Vec<Retyped>,
     /// The error is the reason for which the row is rejected.
@@ -118,6 +120,7 @@ impl Row {
             cells_key: None,
             first_equal: None,
             has_unsent_key: false,
+            has_ambiguous_key: false,
             retyped: Vec::new(),
             fields,
             settled: Vec::new(),

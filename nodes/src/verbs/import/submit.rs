@@ -98,6 +98,10 @@ impl<'a> Target<'a> {
             None => self.send_row(row, command).await?,
         };
 
+        // Only the same cells show that it is the same row.
+        let is_uncertain = outcome == Outcome::AcceptedBefore && row.has_ambiguous_key;
+        let outcome = if is_uncertain { Outcome::SentInOtherForm } else { outcome };
+
         let (Outcome::SentInOtherForm, Some(cells_key)) = (&outcome, &row.cells_key) else {
             return Ok(outcome);
         };

@@ -62,6 +62,9 @@ pub(crate) async fn each_key_is_booked_once_and_no_row_is_dropped_silently(world
         ("a,3,5,tea\na,01,5.0,tea", keyed, [1, 1, 0], ""),
         ("a,2,5,1234567890123450000", keyed, [0, 0, 1], "this key with other values"),
         ("a,4,5,tea\na,4,5,tea\nb,4,5,tea", keyed, [1, 0, 2], "the same values in the key columns"),
+        ("d,2027.1,5,tea\nd,Zo\u{eb} 1,5,tea", keyed, [2, 0, 0], ""),
+        ("d,2027.1,5,tea\nd,Zoe\u{308}\u{a0}1,5,tea", keyed, [0, 2, 0], ""),
+        ("d,2027.10,5,tea", keyed, [0, 0, 1], "in another notation"),
         // A refused row can be corrected in its own file.
         ("a,5,9000,tea", keyed, [0, 0, 1], "invalid_payload"),
         ("a,5,900,tea", keyed, [1, 0, 0], ""),
