@@ -24,6 +24,19 @@ pub(super) fn is_date(key: &[u8]) -> bool {
     key.len() == DATE_KEY_BYTES && key[0] == key::TEXT && typed_key(key)[0] == key::TIME
 }
 
+/// Whether it is a date whose characters have another order than its days, such as `31.12.2020` or `2027-1-1`.
+pub(super) fn is_unsortable_date(key: &[u8]) -> bool {
+    let Some(text) = key::as_text(key) else { return false };
+    let is_year = |part: &str| part.len() == 4 && part.bytes().all(|byte| byte.is_ascii_digit());
+    let is_day_or_month =
+        |part: &str| part.len() <= 2 && part.parse().is_ok_and(|day: u8| (1..=31).contains(&day));
+
+    let [first, second, third] = Vec::from_iter(text.split(['.', '/', '-']))[..] else { return false };
+    let has_year_last = is_day_or_month(first) && is_year(third);
+    let lacks_zeros = is_year(first) && is_day_or_month(third) && second.len() == 1;
+    is_day_or_month(second) && (has_year_last || lacks_zeros)
+}
+
 /// The key of a bound such as `2026-06-01T10:30`, as a string with the whole timestamp in UTC.
 pub(super) fn completed_time(bound: &[u8]) -> Option<Vec<u8>> {
     const MIDNIGHT: &str = "0000-00-00T00:00:00Z";

@@ -246,6 +246,15 @@ impl Condition {
         (shape.is_typed_string() && bound[0] != key::NUMBER).then_some((field, expected))
     }
 
+    /// A field that `<` or `>` compares with a date such as `31.12.2020`. That is wrong for every notation in the rows.
+    pub fn unsortable_date(&self) -> Option<&Field> {
+        self.leaves().into_iter().find_map(|leaf| {
+            let Self::Compare(field, comparison, bound) = leaf else { return None };
+            let is_ordered = *comparison != Comparison::EQUAL && field.is_plain();
+            (is_ordered && dates::is_unsortable_date(bound)).then_some(field)
+        })
+    }
+
     /// The date that an index can have on the wrong side of the time in this comparison, and whether that date matches.
     pub fn nearest_date(&self) -> Option<(Vec<u8>, bool)> {
         let Self::Compare(field, comparison, bound) = self else { return None };
@@ -405,6 +414,21 @@ mod tests {
                 (Some(true), None),
                 "{filter}"
             );
+        }
+    }
+
+    #[test]
+    fn a_date_that_cannot_be_sorted_is_no_bound() {
+        let is_refused = |filter: &str| parse::filter(filter).expect("a filter").unsortable_date().is_some();
+
+        for date in ["31.12.2020", "12/31/2020", "1-2-2020", "2027-1-1", "2027/1/15"] {
+            assert!(
+                is_refused(&format!("!(day < '{date}')")) && !is_refused(&format!("day == '{date}'")),
+                "{date}"
+            );
+        }
+        for text in ["2027-01-02", "2027-01-1", "2027/01/02", "2027-01", "1.2.3", "123-45-6789"] {
+            assert!(!is_refused(&format!("day < '{text}'")), "{text}");
         }
     }
 

@@ -133,6 +133,11 @@ impl Search<'_> {
         // A hidden field may be selected: it is then just missing in the result.
         fields.iter().try_for_each(|field| self.check_known("fields", field, &catalog))?;
 
+        if let Some(field) = filter.unsortable_date() {
+            let detail = format!("`{field}` is compared with a date: write that as YYYY-MM-DD");
+            return Err(QueryError::invalid("filter", detail));
+        }
+
         let Some((field, expected)) = filter.mistyped_bound(&catalog.shape) else { return Ok(()) };
         let detail =
             format!("`{}` is {expected}, but the value that it is compared with is not", field.as_written());
