@@ -92,6 +92,9 @@ pub struct Erasure {
     pub reason: String,
     /// In milliseconds since 1970.
     pub began_at: u64,
+    /// Whether the messages are overwritten in the files of the server. That cannot be done after a purge.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overwrites: bool,
 }
 
 /// The progress of a node.

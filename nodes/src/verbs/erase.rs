@@ -174,7 +174,8 @@ impl Run {
         placements: cloudlysis_io_nats::placement::Bucket,
     ) -> Result<(), VerbError> {
         let now = Clock::default().now().wall.as_ms();
-        let record = Erasure { reason: reason.as_str().to_owned(), began_at: now };
+        let record =
+            Erasure { reason: reason.as_str().to_owned(), began_at: now, overwrites: self.overwrites };
         let (record, was_known) =
             self.bucket.begin(&self.erasure, &record, replicas(&self.broker).await?).await?;
         progress(if was_known {
@@ -182,6 +183,13 @@ impl Run {
         } else {
             "the erasure is on record: nodes remove the rows of the tenant"
         });
+
+        if self.overwrites && !record.overwrites {
+            progress(
+                "warning: this erasure began without --overwrite, so the files of `nats-server` keep what it has purged so far",
+            );
+        }
+        self.overwrites |= record.overwrites;
 
         let nodes = self.wait_for_reports(Reports::Removed).await?;
         let mut streams = BTreeMap::new();

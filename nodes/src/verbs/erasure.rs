@@ -62,6 +62,14 @@ async fn apply(node: &NodeArguments, file: &Path, how: &Irreversible) -> Result<
     for target in &targets {
         match target.erase(Instant::now() + Duration::from_secs(how.wait)).await {
             Ok(first) => erased.push((target, first)),
+            Err(RequestError::Refused { code, .. }) if code == "tenant_erased" => {
+                progress(&format!(
+                    "{}: {} {} was erased with its tenant",
+                    target.tenant(),
+                    target.kind,
+                    target.id
+                ));
+            }
             Err(error @ RequestError::Refused { status: 400..500, .. }) => {
                 progress(&format!(
                     "{}: {} {} is not erased: {error}",

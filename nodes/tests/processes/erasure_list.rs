@@ -154,4 +154,10 @@ pub(crate) async fn a_saved_list_erases_again_what_a_restore_has_brought_back(mu
     assert_eq!(node.shop().row("acme", "customers", "anna").await, Ok(None));
     assert_eq!(node.shop().command(&register("dora", ADDRESS)).await.problem(), "aggregate_erased");
     assert_eq!(holders_of_claims(&node).await, ["ben"]);
+
+    let erase = ["tenant", "erase", "acme", "--reason", "ended", "--yes", "--broker", &world.broker_url()];
+    expect(&world, &erase, 0, "purged").await;
+    expect(&world, &[&erase[..], &["--overwrite"]].concat(), 0, "began without --overwrite").await;
+    let (code, output) = node.run(&world, "erasure", &apply).await;
+    assert!(code == Some(0) && output.contains("anna was erased with its tenant"), "{output}");
 }
