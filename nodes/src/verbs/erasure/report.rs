@@ -67,6 +67,9 @@ fn merge(places: &[Place]) -> Vec<Place> {
     merged
 }
 
+/// `nats-server` replaces the Raft log of a stream with a snapshot every two to three minutes. A minute more allows for repetitions.
+const RAFT_SNAPSHOT_MS_MAX: u64 = 4 * 60_000;
+
 pub(super) struct Report {
     /// `None` from a node of an earlier release.
     erasure: Option<Erasure>,
@@ -128,7 +131,20 @@ impl Report {
         places.extend(self.views());
         places.extend(self.sagas());
         places.extend(self.runner.iter().flat_map(|runner| runner.files.clone()));
+        places.extend(self.raft_log());
         merge(&places)
+    }
+
+    /// No request of an account shows the Raft log, so the report waits for the longest interval of its snapshots.
+    fn raft_log(&self) -> Option<Place> {
+        self.erasure.as_ref().filter(|erasure| erasure.is_replicated)?;
+
+        let sagas_changed_at = self.runner.as_ref().and_then(|runner| runner.changed_at).map(|at| at.0);
+        let last_change = self.deleted_at().map(|at| at.max(sagas_changed_at.unwrap_or(at)));
+        let due = last_change.map(|at| Wall::from_ms(at.as_ms() + RAFT_SNAPSHOT_MS_MAX));
+
+        let remedy = "`nats-server` removes deleted messages from it within four minutes";
+        Some(Place::listed("Raft log", due.filter(|due| *due <= self.made_at), remedy))
     }
 
     fn views(&self) -> Vec<Place> {
@@ -352,6 +368,25 @@ mod tests {
             views: Some(vec![VersionRemains { view, version: 1, is_serving: true, keeps_erased, remains }]),
             made_at: Wall::from_ms(0),
         }
+    }
+
+    #[test]
+    fn a_cluster_is_clean_after_the_snapshots_of_its_raft_log() {
+        let state = |(is_replicated, made_at_ms)| {
+            let mut erasure: Erasure = serde_json::from_value(json!({
+                "tenant_id": "acme", "aggregate": "user", "id": "ann", "stream_seq": 7, "places": [],
+                "requested_at": Wall::from_ms(0).rfc3339(), "is_replicated": is_replicated,
+            }))
+            .expect("an erasure");
+            erasure.places.push(Place::awaited("events", Some(Wall::from_ms(1_000)), ""));
+
+            let made_at = Wall::from_ms(made_at_ms);
+            let report = Report { erasure: Some(erasure), made_at, ..report_with(false, Remains::default()) };
+            (report.is_finished(), report.is_clean())
+        };
+
+        assert_eq!(state((true, 240_999)), (true, false));
+        assert_eq!([(true, 241_000), (false, 1_000)].map(state), [(true, true); 2]);
     }
 
     #[test]

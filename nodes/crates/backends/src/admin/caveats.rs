@@ -65,7 +65,7 @@ impl Installation<'_> {
             ),
             (
                 is_replicated,
-                "the Raft log of `nats-server`, and the files of a server that stopped during the deletion",
+                "the files of a `nats-server` that has stopped meanwhile, or whose snapshots of its Raft log fail or are late",
             ),
             (has_tables, "the WAL and old row versions of PostgreSQL: `VACUUM FULL` removes the versions"),
             (

@@ -37,6 +37,7 @@ struct Copies {
     may_be_incomplete: bool,
     views: ViewStores,
     caveats: Vec<String>,
+    is_replicated: bool,
 }
 
 impl Copies {
@@ -58,7 +59,15 @@ impl Copies {
                 && views.counted.iter().all(|store| store.files().is_none_or(|files| files.sagas.is_some())),
             has_tables: all.iter().any(|(_, copy)| copy.kind == CopyKind::Table),
         };
-        Ok(Self { caveats: installation.caveats(), all, possible_sinks, may_be_incomplete, views })
+        let is_replicated = events.config.num_replicas > 1;
+        Ok(Self {
+            caveats: installation.caveats(),
+            is_replicated,
+            all,
+            possible_sinks,
+            may_be_incomplete,
+            views,
+        })
     }
 
     /// The revisions that they have reached.
@@ -143,6 +152,7 @@ impl Copies {
             requested_at: Rfc3339(Wall::from_ms(event.stored_at_ns.unwrap_or_default() / 1_000_000)),
             places: self.places(deletion),
             still_holds: self.still_holds(deletion),
+            is_replicated: self.is_replicated,
         })
     }
 }

@@ -58,6 +58,9 @@ pub struct Erasure {
     /// The places of this installation that no node can check.
     #[serde(default)]
     pub still_holds: Vec<String>,
+    /// Whether the streams are on several NATS servers, which then have a Raft log.
+    #[serde(default)]
+    pub is_replicated: bool,
 }
 
 page!(ErasuresPage, erasures: Erasure);
