@@ -51,7 +51,8 @@ projection: meters
 on: { meter.added: { view_id: event.aggregate_id, project: { view: { version: = event.version } } } }
 """,
 }
-# The arguments are the aggregate type, the number of its ids, and the number of earlier commands. An event of order N has N cents.
+# The arguments are the aggregate type, the number of its ids, and the number of earlier commands.
+# An event of order N has N cents.
 LOAD = """
 local kind, ids, count
 function init(args) kind, ids, count = args[1], tonumber(args[2]), tonumber(args[3]) end
