@@ -1,8 +1,8 @@
 //! The last version of each aggregate whose events sagas read. Aggregates and views drop a message of another producer whose
 //! version is taken, so sagas must not react to it either.
 //!
-//! A saga can be newer than an aggregate. Then the first message of another producer finds no row, and waits while the earlier
-//! messages of its subject are read.
+//! A saga can be newer than an aggregate. Then the first message of another producer or of a tool finds no row, and waits while
+//! the earlier messages of its subject are read.
 //!
 //! A tool can publish a message of our own nodes again. Its version is then taken, but that is also so after a stream has lost its
 //! end. So it waits for one read, and is dropped only if the stream still has the message of the row.
@@ -53,8 +53,8 @@ pub(crate) struct Lookup {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Question {
-    /// The last version of the aggregate with this row. `version` is the highest so far.
-    LastVersion { row: Vec<u8>, version: u64 },
+    /// The last version of the aggregate with this row. `version` is the highest so far, and `seq` the sequence of its message.
+    LastVersion { row: Vec<u8>, version: u64, seq: u64 },
     /// Whether this message of our own nodes is a copy.
     IsCopy { body: Vec<u8>, last_version: u64 },
 }
@@ -105,8 +105,8 @@ impl Runner {
             Some((version, seq)) if is_own && message.version <= version && seq < *stream_seq => {
                 Some((Question::IsCopy { body: payload.to_vec(), last_version: message.last_version() }, seq))
             }
-            None if !is_own && self.read_types.has_unread_events(&message.aggregate) => {
-                Some((Question::LastVersion { row, version: 0 }, 1))
+            None if self.read_types.has_unread_events(&message.aggregate) => {
+                Some((Question::LastVersion { row, version: 0, seq: 0 }, 1))
             }
             Some(_) | None => None,
         })
@@ -140,12 +140,14 @@ impl Runner {
                 self.compared =
                     Some(Compared { stream_seq: lookup.before_seq, is_copy: is_same || is_overtaken });
             }
-            (Question::LastVersion { row, version }, None) => {
-                write(row, *version, lookup.request.from_seq - 1, cx)
-            }
-            (Question::LastVersion { version, .. }, Some((seq, _))) => {
-                *version = versions.map_or(0, |versions| *versions.end()).max(*version);
-                lookup.request.from_seq = seq + 1;
+            (Question::LastVersion { row, version, seq }, None) => write(row, *version, *seq, cx),
+            (Question::LastVersion { version, seq, .. }, Some((read_seq, _))) => {
+                if let Some(versions) = versions.filter(|versions| versions.end() > version) {
+                    *version = *versions.end();
+                    *seq = *read_seq;
+                }
+
+                lookup.request.from_seq = read_seq + 1;
                 self.lookup = Some(Lookup { read_at: now.mono, ..lookup });
                 self.continue_lookup(now, cx);
             }

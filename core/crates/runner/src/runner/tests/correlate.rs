@@ -208,3 +208,26 @@ on_event: { order.order_placed: { complete: true } }
     assert_eq!(world.instance("odd", "acme", "o-1"), None, "INV-SAGA-26");
     assert!(world.instance("odd", "acme", "o-2").is_some());
 }
+
+#[test]
+fn the_copy_of_an_own_message_starts_no_saga_that_is_newer_than_the_original() {
+    let saga = with_id_suffix("a");
+    let mut world = World::with_odd_saga(&saga.replace("order.order_placed", "stock.stock_added"));
+    let placed = ["o-1", "o-2", "o-3"].map(|order| order_events("acme", order, 1, &["order_placed"]));
+    placed[..2].iter().for_each(|message| world.publish_as_node(message));
+    world.publish_as_node(&order_events("acme", "o-2", 2, &["order_noted"]));
+    publish_unguarded(&mut world, &placed[1]);
+
+    // This event moves the checkpoint behind the orders.
+    let of_stock = order_events("acme", "tea", 1, &["stock_added"]);
+    world.publish_as_node(&EventMessage { aggregate: "stock".parse().expect("a name"), ..of_stock });
+    world.run();
+
+    let mut world = world.restarted_with(&saga);
+    assert_eq!(world.instance("odd", "acme", "o-1a"), None);
+    placed.iter().for_each(|message| publish_unguarded(&mut world, message));
+    world.live(2_000);
+
+    let has_started = ["o-1a", "o-2a", "o-3a"].map(|id| world.instance("odd", "acme", id).is_some());
+    assert_eq!(has_started, [false, false, true], "INV-SAGA-26");
+}
