@@ -19,7 +19,7 @@ use super::{Arrival, Effects, Ended, Output, keys};
 use crate::retention::{self, FinishedKind};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
-use cloudlysis_machine::store::{Table, WriteBatch};
+use cloudlysis_machine::store::{ReadTxn, Table, WriteBatch};
 use cloudlysis_machine::time::Now;
 use cloudlysis_machine::wire::envelope::{EffectCommand, EffectResult};
 use cloudlysis_machine::wire::id::{CommandId, TenantId};
@@ -60,7 +60,38 @@ pub fn restore_row(key: &[u8], value: &[u8], out: &mut WriteBatch) -> Result<(),
     Ok(())
 }
 
+/// Only a result from a stream is stored in the row, and can be returned again.
+fn stored_result(now: Now, command: &EffectCommand, row: LedgerRow) -> Option<Ended> {
+    let (Phase::Settled { outcome }, Some(response)) = (row.phase, row.response) else { return None };
+    let result = EffectResult {
+        tenant: command.tenant.clone(),
+        effect: row.effect,
+        command_id: command.command_id.clone(),
+        outcome,
+        in_doubt: row.in_doubt,
+        earlier_definition: false,
+        payload: response.payload,
+        saga: command.saga.clone(),
+        timestamp: response.timestamp.or_else(|| Some(now.wall.rfc3339())),
+        context: command.context.caused_by(command.command_id.as_str()),
+    };
+    Some(Ended { result, arrival: Arrival::HandedOver })
+}
+
 impl Effects {
+    /// The result that a lost store has published for this command, if the ledger has got it from the stream.
+    ///
+    /// # Errors
+    /// When a table cannot be read.
+    pub fn result_of_lost_store(
+        now: Now,
+        command: &EffectCommand,
+        txn: &dyn ReadTxn,
+    ) -> Result<Option<Ended>, Halt> {
+        let row = txn.get(Table::Effect, &keys::effect(&command.tenant, &command.command_id))?;
+        Ok(row.map(LedgerRow::decode).transpose()?.and_then(|row| stored_result(now, command, row)))
+    }
+
     /// A saga requests an effect that may have been called before our store was lost. If `executes` is false, another runner
     /// calls the service and has its own ledger, so no row is added here.
     ///
@@ -76,23 +107,8 @@ impl Effects {
     ) -> Result<LedgerResponse, Halt> {
         let key = keys::effect(&command.tenant, &command.command_id);
         if let Some(row) = cx.txn().get(Table::Effect, &key)?.map(LedgerRow::decode).transpose()? {
-            // Only a result from a stream is stored in the row, and can be returned again.
-            let (Phase::Settled { outcome }, Some(response)) = (row.phase, row.response) else {
-                return Ok(LedgerResponse::Waits);
-            };
-            let result = EffectResult {
-                tenant: command.tenant.clone(),
-                effect: row.effect,
-                command_id: command.command_id.clone(),
-                outcome,
-                in_doubt: row.in_doubt,
-                earlier_definition: false,
-                payload: response.payload,
-                saga: command.saga.clone(),
-                timestamp: response.timestamp.or_else(|| Some(now.wall.rfc3339())),
-                context: command.context.caused_by(command.command_id.as_str()),
-            };
-            return Ok(LedgerResponse::Ended(Box::new(Ended { result, arrival: Arrival::HandedOver })));
+            let ended = stored_result(now, command, row);
+            return Ok(ended.map_or(LedgerResponse::Waits, |ended| LedgerResponse::Ended(Box::new(ended))));
         }
         if !executes {
             return Ok(LedgerResponse::Unknown);

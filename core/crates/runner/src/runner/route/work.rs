@@ -1,11 +1,11 @@
 //! Stage 5: the requests of an instance. Commands and reads go to the outbox, and effects to the outbox or to the ledger.
 
 use crate::runner::registry::faults;
-use crate::runner::{Cx, Input, Output, Runner, effect_cx};
+use crate::runner::{Cx, Input, Output, Runner, Source, effect_cx};
 use crate::saga::{Incoming, NextStep, Requests, TimerChange, WorkRequest};
-use cloudlysis_delivery::effect::Arrival;
+use cloudlysis_delivery::effect::{Arrival, Effects, Ended};
 use cloudlysis_delivery::outbox::Entry;
-use cloudlysis_machine::{Now, Result};
+use cloudlysis_machine::{Now, ReadTxn, Result};
 
 impl Runner {
     /// Handles the requests of a saga: work items go to the outbox or to the effects, timers are set or cancelled.
@@ -58,6 +58,11 @@ impl Runner {
 
     /// Passes a work item on. An entry for the outbox may become a hold instead.
     pub(crate) fn on_work(&mut self, now: Now, request: WorkRequest, cx: &mut Cx<'_>) -> Result<()> {
+        if let Some(ended) = self.known_result(now, &request, cx.txn())? {
+            self.on_effect_ended(now, ended, cx);
+            return Ok(());
+        }
+
         match request {
             WorkRequest::ThroughOutbox(entry) => self.send_or_hold(now, &entry, false, cx),
             WorkRequest::Held(entry) => self.send_or_hold(now, &entry, true, cx),
@@ -68,6 +73,23 @@ impl Runner {
                 self.on_maybe_called(now, &command, Arrival::HandedOver, is_held, cx)
             }
             WorkRequest::ToRelative(message) => self.defer_or_receive(now, message, cx),
+        }
+    }
+
+    /// An instance whose rebuild has ended can still reach a step that the lost runner had reached in another way. The ledger
+    /// calls no effect twice, so no further result would come.
+    fn known_result(&self, now: Now, request: &WorkRequest, txn: &dyn ReadTxn) -> Result<Option<Ended>> {
+        if self.streams.previous_owner(Source::Results).is_none() {
+            return Ok(None);
+        }
+
+        match request {
+            WorkRequest::InCommit(command) => Effects::result_of_lost_store(now, command, txn),
+            WorkRequest::ThroughOutbox(entry) | WorkRequest::Held(entry) => {
+                let command = entry.body.effect_command();
+                command.map_or(Ok(None), |command| Effects::result_of_lost_store(now, &command, txn))
+            }
+            WorkRequest::MaybeCalled { .. } | WorkRequest::ToRelative(_) => Ok(None),
         }
     }
 
