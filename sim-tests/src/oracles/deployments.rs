@@ -13,13 +13,14 @@ use crate::findings::{Findings, Kind};
 use crate::generated::changes::{Change, Version};
 use crate::generated::payments::is_of_bills;
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters, Subject};
-use cloudlysis_core::manifest::{ProgramName, Trigger};
+use cloudlysis_core::manifest::{App, ProgramName, Trigger};
 use cloudlysis_core::registry::invariants;
 use cloudlysis_core::saga::history::{Entry, Received};
 use cloudlysis_core::saga::{Instance, keys};
+use cloudlysis_core::wire::id::CommandId;
 use cloudlysis_core::{ReadTxn, Table, plan};
 use cloudlysis_io_sim::store;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The causes of dead letters that worlds have without any deployment.
 const USUAL_CAUSES: [&str; 2] = ["compensation_refused", "not_tried"];
@@ -40,19 +41,26 @@ pub(super) struct Deployments {
     /// The open instances that each plan since their start has seen, with the times of their starts.
     checked: BTreeSet<(Vec<u8>, String)>,
     unchecked: BTreeSet<(Vec<u8>, String)>,
+    /// By row of an open instance, the id of its last work item at the last plan.
+    last_works: BTreeMap<Vec<u8>, Option<CommandId>>,
     /// Whether an operator has asked for a migration.
     pub(super) has_migration_by_hand: bool,
     /// The rows of the instances that have had a dead letter for an unusual cause, or have been stuck.
     pub(super) blocked: BTreeSet<Vec<u8>>,
 }
 
-fn open_runs(runner: &dyn ReadTxn) -> BTreeSet<(Vec<u8>, String)> {
+fn open_instances(runner: &dyn ReadTxn) -> impl Iterator<Item = (Vec<u8>, Instance)> {
     let instances = Table::Saga.rows(runner, b"").flatten();
     let instances = instances.filter_map(|(key, row)| Some((key, Instance::decode(&row).ok()?)));
-    instances
-        .filter(|(_, instance)| !instance.status.is_final())
-        .map(|(key, run)| (key, run_of(&run)))
-        .collect()
+    instances.filter(|(_, instance)| !instance.status.is_final())
+}
+
+fn open_runs(runner: &dyn ReadTxn) -> BTreeSet<(Vec<u8>, String)> {
+    open_instances(runner).map(|(key, run)| (key, run_of(&run))).collect()
+}
+
+fn last_work(instance: &Instance) -> Option<CommandId> {
+    instance.works.last().map(|work| work.id.clone())
 }
 
 /// Tells the runs of one instance apart.
@@ -91,13 +99,24 @@ impl Deployments {
             (None, _) => {
                 self.risk = risk;
                 self.checked = open_runs(runner);
+                self.last_works =
+                    open_instances(runner).map(|(key, instance)| (key, last_work(&instance))).collect();
             }
         }
     }
 
-    /// No plan has checked the instances that have started since the last one.
-    pub(super) fn on_switched(&mut self, runner: &dyn ReadTxn) {
+    /// No plan has checked the instances that have started since the last one. It has tried each migration too, but not with
+    /// the work that an instance has requested since.
+    pub(super) fn on_switched(&mut self, next: &App, runner: &dyn ReadTxn) {
         self.unchecked.extend(open_runs(runner).difference(&self.checked).cloned());
+
+        for (key, instance) in open_instances(runner) {
+            let definition = keys::parse_saga(&key).and_then(|(_, saga, _)| next.sagas.get(&saga));
+            let is_migrated = definition.is_some_and(|definition| definition.auto_migrate);
+            if is_migrated && self.last_works.get(&key) != Some(&last_work(&instance)) {
+                self.unchecked.insert((key, run_of(&instance)));
+            }
+        }
     }
 
     /// The new store has none of the instances that the plans have checked.

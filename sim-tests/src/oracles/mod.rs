@@ -446,7 +446,7 @@ impl Oracles {
         self.findings
             .background
             .add(now_ns, format!("the nodes switch to version {}", editions.deployed.len()));
-        self.deployments.on_switched(runner);
+        self.deployments.on_switched(editions.active(), runner);
         self.money.on_switched(now_ns, runner);
     }
 

@@ -61,7 +61,10 @@ impl World {
             return Ok(());
         };
 
-        if !matches!(reply, Reply::Unreadable { .. }) {
+        // No saga gets the reply for an earlier process. Its successor may have rebuilt the instance, which then knows more events.
+        let is_for_earlier_process =
+            matches!(caller, Caller::Runner { life, .. } if life != self.hosts[NodeId::Runner].deaths);
+        if !is_for_earlier_process && !matches!(reply, Reply::Unreadable { .. }) {
             self.oracles.on_row_read(&read.command, &rows)?;
         }
         self.after(delay, Event::Replied { caller, reply: Some(Box::new(reply)) });
