@@ -172,6 +172,7 @@ impl Plan {
         self.set_guards(&mut deployment);
 
         deployment.strict_views.extend(active.views_losing_hidden_fields(next).cloned());
+        deployment.record_removed_commands(active, next);
 
         for kind in &self.unclaimed {
             let names = parts::new_unique_values(active, next, kind).cloned();

@@ -348,24 +348,7 @@ fn clients(active: &App, next: &App) -> Vec<Finding> {
             .filter(|(_, index)| !index.words.is_empty() && after.indexes.values().all(|own| own != *index));
         messages.extend(lost.map(|(index, _)| format!("searches in `{name}` lose the word index `{index}`")));
     }
-
-    messages.extend(replaced_commands(active, next));
     messages.into_iter().map(|message| Finding::new(Section::Clients, Severity::Warning, message)).collect()
-}
-
-/// An import recognises its rows by the name of their command. A new command beside a removed one may be its new name.
-fn replaced_commands(active: &App, next: &App) -> Vec<String> {
-    let mut messages = Vec::new();
-    for (kind, before) in &active.aggregates {
-        let Some(after) = next.aggregates.get(kind) else { continue };
-        let removed = before.commands.keys().find(|name| !after.commands.contains_key(*name));
-        let has_new = after.commands.keys().any(|name| !before.commands.contains_key(name));
-
-        messages.extend(removed.filter(|_| has_new).map(|name| {
-            format!("a file that was imported with `{kind}.{name}` is carried out again if it is imported with a new command")
-        }));
-    }
-    messages
 }
 
 /// No type shows whether the values that clients and sagas send are within a new limit.

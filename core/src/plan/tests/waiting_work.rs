@@ -88,14 +88,17 @@ fn a_plan_says_what_an_erasure_does_to_a_changed_summary() {
 }
 
 #[test]
-fn a_plan_says_that_a_renamed_command_has_no_imported_rows() {
-    let with =
-        |name: &str| app_with(&[("\ncommands:", &format!("\ncommands:\n  {name}: {{ erase: true }}"))]);
-    let said =
-        |next: &App| messages(&plan_with(&with("give"), next, &OpenWork::default()), Severity::Warning);
+fn a_version_knows_the_commands_that_only_earlier_ones_have() {
+    let with = |name: &str| format!("\ncommands:\n  {name}: {{ erase: true }}");
+    let mut app = app_with(&[("\ncommands:", &with("give"))]);
 
-    assert!(said(&with("donate")).contains(".give` is carried out again"));
-    assert!(!said(&app_with(&[])).contains("carried out again"));
+    for (name, removed) in
+        [("donate", &["give"][..]), ("grant", &["donate", "give"]), ("give", &["donate", "grant"])]
+    {
+        app = deploy(&app, &[("\ncommands:", &with(name))], 0);
+        let recorded = app.deployment.removed_commands.values().flatten();
+        assert_eq!(Vec::from_iter(recorded.map(|name| name.as_str())), removed);
+    }
 }
 
 #[test]

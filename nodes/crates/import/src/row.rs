@@ -12,10 +12,11 @@ pub(crate) const KEY_COLUMN: &str = "import_key";
 
 /// The reason for a row that is [marked as sent](Row::mark_as_sent).
 pub(crate) const MAY_BE_SENT: &str = "command_id_reused: this row may have been sent before in another form: corrected in a file of rejected \
-rows, or in another notation, such as 007 for 7; if the events of its aggregate lack it, import it alone with a new --id";
+rows, with a removed command, or in another notation, such as 007 for 7; if the events of its aggregate lack it, import it alone with a new --id";
 /// The same for a row with key columns.
-const KEY_MAY_BE_SENT: &str = "command_id_reused: an earlier import has sent this key with other values or in another \
-notation, or an equal row without --key-column; if the events of its aggregate lack this row, import it alone with a new --id";
+const KEY_MAY_BE_SENT: &str = "command_id_reused: an earlier import has sent this key with other values, in another \
+notation or with a removed command, or an equal row without --key-column; \
+if the events of its aggregate lack this row, import it alone with a new --id";
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct Command {

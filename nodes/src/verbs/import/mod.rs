@@ -19,7 +19,7 @@ use cloudlysis_core::source::exact;
 use cloudlysis_core::source::suggest::proposal;
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::EntityId;
-use cloudlysis_gateway::openapi::IMPORT_ATTEMPTS;
+use cloudlysis_gateway::openapi::{IMPORT_ATTEMPTS, REMOVED_COMMANDS};
 use cloudlysis_import::{
     Command, DateOrder, DecimalMark, FileError, Format, Import, Options, Origin, Row, Schema,
 };
@@ -107,18 +107,32 @@ impl ImportError {
 struct Source<'a> {
     path: &'a Path,
     import: Import<File>,
+    /// The same rows for each removed command. The command of this import may be its new name.
+    of_removed: Vec<Import<File>>,
 }
 
 impl<'a> Source<'a> {
-    fn open(path: &'a Path, schema: &Schema, options: &Options) -> Result<Self, ImportError> {
+    fn open(
+        path: &'a Path,
+        schema: &Schema,
+        options: &Options,
+        removed: &[String],
+    ) -> Result<Self, ImportError> {
         if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             return Err(ImportError::NotAFile(path.to_owned()));
         }
 
-        let import =
-            File::open(path).map_err(FileError::from).and_then(|file| Import::open(file, schema, options));
-        let import = import.map_err(|source| ImportError::File { file: path.to_owned(), source })?;
-        Ok(Self { path, import })
+        let open = |command: &String| {
+            let options = Options { command: command.clone(), ..options.clone() };
+            let import = File::open(path)
+                .map_err(FileError::from)
+                .and_then(|file| Import::open(file, schema, &options));
+            import.map_err(|source| ImportError::File { file: path.to_owned(), source })
+        };
+
+        let import = open(&options.command)?;
+        let of_removed = removed.iter().map(open).collect::<Result<_, _>>()?;
+        Ok(Self { path, import, of_removed })
     }
 
     /// Refuses rejected rows that could be carried out beside their originals.
@@ -131,14 +145,16 @@ impl<'a> Source<'a> {
 
     /// The next row. It is rejected already if the gateway would not take its id or its size.
     fn next(&mut self) -> Result<Option<Row>, ImportError> {
-        let row = self
-            .import
-            .next_row()
-            .map_err(|source| ImportError::File { file: self.path.to_owned(), source })?;
-        Ok(row.map(|mut row| {
-            row.command = row.command.and_then(check_limits);
-            row
-        }))
+        let unreadable = |source| ImportError::File { file: self.path.to_owned(), source };
+        let Some(mut row) = self.import.next_row().map_err(unreadable)? else { return Ok(None) };
+
+        for import in &mut self.of_removed {
+            let same_row = import.next_row().map_err(unreadable)?;
+            row.other_keys.extend(same_row.map(|same_row| same_row.command_id));
+        }
+
+        row.command = row.command.and_then(check_limits);
+        Ok(Some(row))
     }
 }
 
@@ -158,7 +174,8 @@ pub(super) async fn run(arguments: CommandArguments) -> Result<(), VerbError> {
 
     let description = description(&node).await?;
     let schema = schema(&description, &aggregate, &command)?;
-    let mut source = Source::open(path, &schema, &options)?;
+    let removed = removed_commands(&description, &aggregate);
+    let mut source = Source::open(path, &schema, &options, &removed)?;
     source.check_origin(&options)?;
     if !arguments.dry_run && description["info"][IMPORT_ATTEMPTS] != true {
         return Err(ImportError::EarlierRelease.into());
@@ -225,6 +242,11 @@ fn schema(description: &Value, aggregate: &str, command: &str) -> Result<Schema,
             format!("unknown_command: the aggregate `{aggregate}` has no command `{command}`; {help}")
         })
     })
+}
+
+fn removed_commands(description: &Value, aggregate: &str) -> Vec<String> {
+    let operation = &description["paths"][format!("/v1/commands/{aggregate}/{{id}}")]["post"];
+    serde_json::from_value(operation[REMOVED_COMMANDS].clone()).unwrap_or_default()
 }
 
 /// The dry run.

@@ -45,6 +45,21 @@ pub(crate) async fn a_file_is_not_booked_again_after_a_change_of_the_schema(worl
         [0, 0, 1],
         "its original is booked by now"
     );
+
+    // The command gets another name, and then its own again.
+    let keyed = bank.write("keyed.csv", "id,ref,amount\nk,1,5\n");
+    let plain = bank.write("plain.csv", "id,amount\np,5\n");
+    deploy(&bank, &[("post:", "book:")]).await;
+    for (file, options) in [(&keyed, &["--key-column", "ref"][..]), (&plain, &[])] {
+        let words = [&["account", "book", "--from", file], options].concat();
+        let (code, output) = bank.node.run(&bank.world, "command", &words).await;
+        assert!(code == Some(0) && output.contains("1 accepted,"), "{output}");
+    }
+
+    deploy(&bank, &[]).await;
+    assert_eq!(counts(&bank.import(&keyed, &["--key-column", "ref"]).await.1), [0, 0, 1]);
+    assert_eq!(counts(&bank.import(&plain, &[]).await.1), [0, 0, 1]);
+    assert_eq!(counts(&bank.import(&bank.write("new.csv", "id,amount\np,6\n"), &[]).await.1), [1, 0, 0]);
 }
 
 pub(crate) async fn each_key_is_booked_once_and_no_row_is_dropped_silently(world: World) {

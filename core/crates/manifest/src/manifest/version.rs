@@ -41,6 +41,9 @@ pub struct Deployment {
     /// The views that have lost a hidden field. An earlier version of such a view can still serve it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub strict_views: BTreeSet<Name>,
+    /// By aggregate type, the commands that only earlier versions have. An import looks for its rows under their names too.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub removed_commands: BTreeMap<Name, BTreeSet<Name>>,
     /// Only earlier releases add these. Their calls had no pins, so those that have not begun are parked.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub renamed_fields: BTreeSet<RenamedField>,
@@ -60,6 +63,18 @@ impl Deployment {
         let is_current = |hash: &str| app.sagas.values().any(|saga| saga.hash == hash);
         self.definitions
             .retain(|hash, since| *since >= oldest || can_have_instances(hash) || is_current(hash));
+    }
+
+    /// Adds the commands of the active version, and leaves out all that the next one has.
+    pub fn record_removed_commands(&mut self, active: &App, next: &App) {
+        for (kind, aggregate) in &active.aggregates {
+            self.removed_commands.entry(kind.clone()).or_default().extend(aggregate.commands.keys().cloned());
+        }
+
+        self.removed_commands.retain(|kind, names| {
+            names.retain(|name| next.aggregates.get(kind).is_none_or(|def| !def.commands.contains_key(name)));
+            !names.is_empty()
+        });
     }
 
     /// Adds the guards of an earlier deployment for the definitions that still need them.

@@ -4,7 +4,7 @@ use super::names::{component, operation};
 use super::responses::{header, known_problem, parameter, problem, schema};
 use super::results::{Waiting, location};
 use super::types::schema_of;
-use super::{Document, schemas::Components};
+use super::{Document, REMOVED_COMMANDS, schemas::Components};
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::cel::{Kind, Type};
 use cloudlysis_core::manifest::{AggregateDef, App, Subject, taken_code};
@@ -20,7 +20,11 @@ const REFUSED: [&str; 5] =
 pub(super) fn add<'a>(app: &'a App, document: &mut Document<'a>) {
     for aggregate in app.aggregates.values().filter(|aggregate| !aggregate.commands.is_empty()) {
         let name = document.operations.unique(&operation(&["send", aggregate.name.as_str(), "command"]));
-        let operation = send(app, aggregate, &name, &mut document.components);
+        let mut operation = send(app, aggregate, &name, &mut document.components);
+        if let Some(removed) = app.deployment.removed_commands.get(&aggregate.name) {
+            operation[REMOVED_COMMANDS] = json!(removed);
+        }
+
         document
             .paths
             .insert(format!("/v1/commands/{}/{{id}}", aggregate.name), json!({ "post": operation }));

@@ -32,6 +32,8 @@ use serde_json::{Map, Value, json};
 
 /// Says in `info` that the aggregates keep INV-AGG-15. Gateways are replaced last in an upgrade, so they can answer for them.
 pub const IMPORT_ATTEMPTS: &str = "x-cloudlysis-import-attempts";
+/// Lists in the operation of an aggregate the commands that only earlier versions have.
+pub const REMOVED_COMMANDS: &str = "x-cloudlysis-removed-commands";
 
 /// The version of the OpenAPI specification. Many tools know only the first release of 3.1.
 const SPECIFICATION: &str = "3.1.0";
