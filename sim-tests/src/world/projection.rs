@@ -37,7 +37,8 @@ pub(super) fn node(plan: &WorldPlan, editions: &Editions) -> SimNode<Projection>
         always_promotes: false,
         // Some deployments go back to a retired version, and others come after it was dropped.
         retention_ms: [0, 500, 3_600_000][(plan.seed % 3) as usize],
-        replacement_time_divisor: cloudlysis_core::projection::replacement::TIME_DIVISOR,
+        // Shorter pauses than in a node give a world more builds.
+        replacement_time_divisor: 10,
         tenants: Tenants::All,
         erased: Erased::default(),
         narrows: false,

@@ -12,7 +12,7 @@
 //!
 //! Replacements take turns with a few names, `orders-v01` and `orders-v02`. So metrics and the list of members do not grow.
 //!
-//! Limit: builds take at most a tenth of the time. All erasures during a pause share the next build. A restart ends the pause.
+//! Limit: builds take at most a twentieth of the time. All erasures during a pause share the next build. A restart ends the pause.
 
 use super::registry::marks;
 use super::remove::Removal;
@@ -24,7 +24,7 @@ use cloudlysis_machine::time::{Mono, Now};
 use cloudlysis_machine::wire::id::Name;
 
 /// Builds take one part of the time in this many.
-pub const TIME_DIVISOR: u64 = 10;
+pub const TIME_DIVISOR: u64 = 20;
 /// A build counts for at least this time, because it also creates and deletes a consumer.
 const BUILD_MS_MIN: u64 = 100;
 /// A longer time between two turns is a wait, not work.

@@ -12,6 +12,7 @@
 //! until it is recorded as done.
 //!
 //! Limits: the disk needs room for another copy of the rows. On average, a store copies at most [`BYTES_PER_SECOND`].
+//! After a burst of [`BURST`] rewrites, it makes one in each [`STEADY_PAUSE`].
 
 use super::new_file::NewFile;
 use super::{HeedStore, MapSize, OpenError, Shared, Totals};
@@ -36,6 +37,10 @@ const DATA: &str = "data.mdb";
 
 /// It limits the wear of the disk, and takes a few percent of a core.
 const BYTES_PER_SECOND: u64 = 4 << 20;
+/// Even a small file costs the writer several syncs. With an erasure every few seconds, that took a seventh of its rate.
+const STEADY_PAUSE: Duration = Duration::from_secs(20);
+/// This many rewrites need not wait for that, so a few erasures in a row are clean at once.
+const BURST: u32 = 20;
 /// A file up to this size is rewritten before its store is used. A node does not answer its probes meanwhile.
 const AT_START_BYTES_MAX: u64 = 1 << 30;
 /// A rewrite beside the writer leaves it this much of the disk.
@@ -123,7 +128,7 @@ impl Rewrites {
         *self.0.rewrites.erased_until.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// About how long a request waits at most.
+    /// About how long a request waits because of the size of the file.
     #[must_use]
     pub fn interval(&self) -> Duration {
         pause_for(self.0.rewrites.file_bytes.load(Ordering::Relaxed))
@@ -155,9 +160,20 @@ struct Running {
 pub(super) struct Rewriter {
     running: Option<Running>,
     not_before: Option<Instant>,
+    /// When the rewrites so far would have ended, with the steady pause after each.
+    steady_until: Option<Instant>,
 }
 
 impl Rewriter {
+    /// Counts a rewrite that has ended, and sets the pause after it. This is a token bucket.
+    fn pause(&mut self, now: Instant, file_bytes: u64) {
+        let steady_until = self.steady_until.map_or(now, |until| until.max(now)) + STEADY_PAUSE;
+        let beyond_burst = (steady_until - now).saturating_sub(STEADY_PAUSE * (BURST - 1));
+
+        self.steady_until = Some(steady_until);
+        self.not_before = Some(now + beyond_burst.max(pause_for(file_bytes)));
+    }
+
     /// When [`HeedStore::continue_rewrite`] may have something to do.
     pub(super) fn deadline(&self, requests: &Requests) -> Option<Instant> {
         match self.running.as_ref().map(|running| &running.stage) {
@@ -337,7 +353,7 @@ impl HeedStore {
 
         let bytes = file_bytes(&self.path);
         self.totals.rewrites.set_done(requests, stamp, bytes);
-        self.rewriter.not_before = Some(Instant::now() + pause_for(bytes));
+        self.rewriter.pause(Instant::now(), bytes);
 
         let directory = self.path.display();
         tracing::info!(%directory, "the store was rewritten: its file contains no copies of removed rows");
@@ -361,5 +377,31 @@ fn remove(folder: &Path) -> io::Result<()> {
     match fs::remove_dir_all(folder) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rewrites_slow_down_after_a_burst_and_recover_in_a_quiet_time() {
+        let mut rewriter = Rewriter::default();
+        let mut now = Instant::now();
+
+        for _ in 0..2 {
+            let mut pauses = Vec::new();
+            for _ in 0..2 * BURST {
+                rewriter.pause(now, 0);
+                let next = rewriter.not_before.expect("a time");
+                pauses.push(next - now);
+                now = next;
+            }
+
+            let (burst, steady) = pauses.split_at(BURST as usize - 1);
+            assert!(burst.iter().all(Duration::is_zero), "{pauses:?}");
+            assert!(steady.iter().all(|pause| *pause == STEADY_PAUSE), "{pauses:?}");
+            now += STEADY_PAUSE * BURST;
+        }
     }
 }

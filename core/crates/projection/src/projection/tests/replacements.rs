@@ -125,14 +125,14 @@ fn versions_that_do_not_serve_are_replaced_too() {
 }
 
 #[test]
-fn erasures_share_builds_that_take_a_tenth_of_the_time() {
+fn erasures_share_builds_that_take_a_twentieth_of_the_time() {
     const BUILD_MS: u64 = 2_000;
     let mut node = Node::with_articles(total(""));
     let began = node.harness.now.mono;
     let mut names = BTreeSet::new();
     let mut builds = 0;
 
-    for number in 0..600 {
+    for number in 0..1_200 {
         let id = format!("a-{number}");
         node.add(&id, json!({ "qty": 1 }));
         node.erase(&id);
@@ -155,10 +155,10 @@ fn erasures_share_builds_that_take_a_tenth_of_the_time() {
     }
 
     let elapsed_ms = node.harness.now.mono.ms_since(began);
-    assert!(builds >= 3 && (builds - 1) * BUILD_MS * 10 <= elapsed_ms, "{builds} builds in {elapsed_ms} ms");
+    assert!(builds >= 3 && (builds - 1) * BUILD_MS * 20 <= elapsed_ms, "{builds} builds in {elapsed_ms} ms");
     assert_eq!(Vec::from_iter(names), ["odd-v01", "odd-v02"]);
 
-    node.pass(30 * BUILD_MS);
+    node.pass(60 * BUILD_MS);
     assert_eq!(node.total(), (json!({ "sum": 730 }), false));
 }
 
