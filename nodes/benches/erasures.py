@@ -140,6 +140,7 @@ def measure(root: Path, urls: list[str], events: int, erasures: int, seconds: in
         commands_a_second(root, urls[0], "order", ids, 1 + events // 100_000, stored)
 
     before = commands_a_second(root, urls[0], "meter", 10_000, seconds // 12)
+    print(f"{before:.0f} commands a second before the erasures", flush=True)
     row = totals(urls)[0]["row"]
     orders = [1 + number * (ids - 1) // erasures for number in range(erasures)]
     expected = row["cents"] - sum(order * events_of(urls[0], order) for order in orders)
@@ -148,6 +149,7 @@ def measure(root: Path, urls: list[str], events: int, erasures: int, seconds: in
     erasing.start()
     meanwhile = commands_a_second(root, urls[0], "meter", 10_000, seconds)
     erasing.join()
+    print(f"{meanwhile:.0f} commands a second meanwhile", flush=True)
 
     ended = time.monotonic()
     while call(f"{urls[0]}/admin/erasures?unfinished=true")["erasures"]:
