@@ -3,6 +3,7 @@
 Two processes of `serve all` have a summary of a million events. Then 1,000 orders are erased within an hour, while wrk sends
 commands for another aggregate type as fast as it can. The same load runs without erasures before and afterwards, for a
 twelfth of that time each.
+The speed of a shared machine varies, so it also times a fixed loop during each load.
 It fails if a replica ends with another total than the remaining orders give.
 """
 
@@ -10,12 +11,14 @@ import contextlib
 import json
 import re
 import socket
+import statistics
 import subprocess
 import sys
 import tempfile
 import threading
 import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -117,6 +120,27 @@ def commands_a_second(root: Path, url: str, kind: str, ids: int, seconds: int, e
     return (int(requests[1] if requests else 0) - int(failed[1] if failed else 0)) / seconds
 
 
+def loops_a_second() -> float:
+    """The speed of the CPU. It takes a few milliseconds, and counts only the time of this thread."""
+    began = time.thread_time()
+    sum(number * number for number in range(40_000))
+    return 1 / (time.thread_time() - began)
+
+
+def measure_load(root: Path, url: str, seconds: int, when: str) -> tuple[float, float]:
+    """Returns the commands a second, and the mean speed of the CPU."""
+    with ThreadPoolExecutor() as pool:
+        load = pool.submit(commands_a_second, root, url, "meter", 10_000, seconds)
+        speeds = []
+        while not load.done():
+            speeds.append(loops_a_second())
+            time.sleep(0.5)
+
+    speed = statistics.mean(speeds)
+    print(f"{when}: {load.result():.0f} commands and {speed:.0f} loops a second", flush=True)
+    return load.result(), speed
+
+
 def erase(url: str, orders: list[int], seconds: int) -> None:
     began = time.monotonic()
     for number, order in enumerate(orders):
@@ -139,17 +163,15 @@ def measure(root: Path, urls: list[str], events: int, erasures: int, seconds: in
     while (stored := totals(urls)[0]["row"]["events"]) < events:
         commands_a_second(root, urls[0], "order", ids, 1 + events // 100_000, stored)
 
-    before = commands_a_second(root, urls[0], "meter", 10_000, seconds // 12)
-    print(f"{before:.0f} commands a second before the erasures", flush=True)
+    before, speed_before = measure_load(root, urls[0], seconds // 12, "before")
     row = totals(urls)[0]["row"]
     orders = [1 + number * (ids - 1) // erasures for number in range(erasures)]
     expected = row["cents"] - sum(order * events_of(urls[0], order) for order in orders)
 
     erasing = threading.Thread(target=erase, args=(urls[1], orders, seconds))
     erasing.start()
-    meanwhile = commands_a_second(root, urls[0], "meter", 10_000, seconds)
+    meanwhile, speed_meanwhile = measure_load(root, urls[0], seconds, "meanwhile")
     erasing.join()
-    print(f"{meanwhile:.0f} commands a second meanwhile", flush=True)
 
     ended = time.monotonic()
     while call(f"{urls[0]}/admin/erasures?unfinished=true")["erasures"]:
@@ -157,12 +179,13 @@ def measure(root: Path, urls: list[str], events: int, erasures: int, seconds: in
     print(f"all views and files are clean {time.monotonic() - ended:.0f} s after the load")
     found = {json.dumps([total["row"]["cents"], total.get("includes_erased")]) for total in totals(urls)}
 
-    after = commands_a_second(root, urls[0], "meter", 10_000, seconds // 12)
+    after, speed_after = measure_load(root, urls[0], seconds // 12, "afterwards")
     share = 2 * meanwhile / (before + after)
+    share_at_equal_speed = 2 * (meanwhile / speed_meanwhile) / (before / speed_before + after / speed_after)
     builds = [(root / f"{name}.log").read_text().count("built again without the erased events") for name in "ab"]
 
     print(f"{row['events']} events, {erasures} erasures in {seconds} s; builds of the two replicas: {builds}")
-    print(f"commands a second: {before:.0f} before, {meanwhile:.0f} meanwhile, {after:.0f} afterwards: {share:.0%}")
+    print(f"commands keep {share:.0%} of their rate, and {share_at_equal_speed:.0%} at an equal speed of the CPU")
     print(f"totals and marks: {sorted(found)}; the remaining orders have {expected}")
     return found == {json.dumps([expected, None])} and share >= GOAL
 
