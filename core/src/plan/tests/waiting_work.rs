@@ -1,6 +1,8 @@
 //! Changes that would give a wrong value to a call that waits, or to a run over rows, or would keep personal data.
 
-use super::{App, BTreeMap, FILES, OpenWork, Severity, SourceFile, app_with, messages, plan_with, work_of};
+use super::{
+    App, BTreeMap, FILES, OpenWork, Severity, SourceFile, app_with, deploy, messages, plan_with, work_of,
+};
 use crate::effect::LedgerRow;
 use crate::saga::queries::open_work::OpenEffects;
 use crate::wire::context::Context;

@@ -114,8 +114,10 @@ fn versions_that_do_not_serve_are_replaced_too() {
     assert_eq!(node.ask(ViewVerb::Rebuild { from_seq: 2, is_manual: true }), Some(Ok(3)));
     node.settle();
 
+    // The versions apply the erasure in different turns, so some wait for the pause after the first build.
     node.erase("mug");
     node.settle();
+    node.pass(10_000);
     assert_eq!((node.total(), node.roles()), ((json!({ "sum": 700 }), false), [1, 2, 3]));
 
     assert_eq!(node.ask(ViewVerb::Promote { force: false }), Some(Ok(3)));
