@@ -246,11 +246,15 @@ pub(crate) async fn the_deletion_waits_for_a_view_that_replaces_its_consumer(wor
     };
 
     ask("CREATE", &creation).await;
-    eventually("all other consumers have read the erasure", async || {
+    let only_it_lags = async || {
         let (_, result) = erase(&world, &node, &["--wait", "0"]).await;
         if result["waits_for"] == json!([LAGGING]) { Ok(()) } else { Err(result.to_string()) }
-    })
-    .await;
+    };
+    eventually("all other consumers have read the erasure", only_it_lags).await;
+
+    // The summary is built again, with a new consumer.
+    row_becomes(&node.shop(), "cities", "Graz", None).await;
+    eventually("the new consumer has read the erasure", only_it_lags).await;
     stop(&mut node).await;
 
     let erasures = AggregateErasures::new(broker.clone());
