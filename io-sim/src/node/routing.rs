@@ -187,7 +187,7 @@ fn route_outbox(output: outbox::Output, client: &mut SimClient) -> Action {
 }
 
 /// Numbers the consumers of a projection node: the first versions of all views come first, then the second ones. Replacements
-/// follow in the same way, from [`REPLACEMENTS`] on.
+/// follow in the same way, from `REPLACEMENTS` on.
 #[derive(Clone, Debug, Default)]
 pub struct Views(Arc<[Name]>);
 
