@@ -40,7 +40,8 @@ struct Manifest {
     /// By id, the parts that no earlier manifest has.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     parts: BTreeMap<String, Conversions>,
-    /// The fields that it computes in another way than its predecessor, and that none of its parts converts.
+    /// The fields that it computes in another way than its predecessor, and that none of its parts converts. Also those whose
+    /// inputs have changed while it was the last manifest.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     unconverted: BTreeSet<String>,
     /// The manifests that came after it, and were rolled back.
@@ -106,8 +107,18 @@ impl Lineage {
     fn continue_with(&mut self, definition: &SagaDef) {
         self.pin.clone_from(&definition.pin.id);
         let earlier_forms = std::mem::replace(&mut self.forms, definition.pin.fingerprints.state.clone());
+        let is_changed =
+            |(field, earlier): &(String, String)| self.forms.get(field).is_some_and(|form| form != earlier);
+        let mut changed: BTreeSet<String> =
+            earlier_forms.into_iter().filter(is_changed).map(|(field, _)| field).collect_tree();
 
+        // A field also gets another form if only its input changes, such as the payload from a parent.
         let hash = hash_of(definition);
+        if let Some(last) = self.manifests.last_mut().filter(|last| last.hash == hash) {
+            last.unconverted.extend(changed);
+            return;
+        }
+
         if let Some(at) = self.manifests.iter().position(|manifest| manifest.hash == hash) {
             let later = self.manifests.split_off(at + 1).into_iter();
             let reverted = &mut self.manifests[at].reverted;
@@ -130,15 +141,10 @@ impl Lineage {
         let parts: BTreeMap<_, Conversions> =
             parts_of(definition).into_iter().filter(is_new).map(with_conversions).collect_tree();
 
-        let is_unconverted = |(field, earlier): &(String, String)| {
-            self.forms.get(field).is_some_and(|form| form != earlier)
-                && parts.values().all(|forms| !forms.contains_key(field))
-        };
-        let unconverted =
-            earlier_forms.into_iter().filter(is_unconverted).map(|(field, _)| field).collect_tree();
+        changed.retain(|field| parts.values().all(|forms| !forms.contains_key(field)));
 
         self.manifests.iter_mut().for_each(|manifest| manifest.reverted.retain(|reverted| *reverted != hash));
-        self.manifests.push(Manifest { hash, parts, unconverted, reverted: Vec::new() });
+        self.manifests.push(Manifest { hash, parts, unconverted: changed, reverted: Vec::new() });
         self.manifests.drain(..self.manifests.len().saturating_sub(MANIFESTS_MAX));
     }
 
