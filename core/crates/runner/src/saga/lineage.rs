@@ -12,7 +12,7 @@
 
 use super::keys;
 use cloudlysis_machine::typed::TypedTable;
-use cloudlysis_machine::wire::id::Name;
+use cloudlysis_machine::wire::id::{Name, derive_hex};
 use cloudlysis_machine::{CollectTree, ReadTxn, Result, Table, WriteBatch, json};
 use cloudlysis_manifest::manifest::SagaDef;
 use cloudlysis_manifest::program::dag::MigrationPart;
@@ -47,6 +47,27 @@ struct Manifest {
     /// The manifests that came after it, and were rolled back.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reverted: Vec<String>,
+    /// The ids of the forms that its state had before the latest, oldest first. Other files change them, such as that of a parent.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    earlier_forms: Vec<String>,
+    /// The ids of the forms that were rolled back.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    reverted_forms: Vec<String>,
+}
+
+impl Manifest {
+    /// Records that the state has got other forms. A return to earlier ones is a rollback.
+    fn change_forms(&mut self, before: String, after: &str) {
+        self.earlier_forms.push(before);
+        if let Some(at) = self.earlier_forms.iter().position(|id| id == after) {
+            self.reverted_forms.extend(self.earlier_forms.drain(at..));
+        }
+        self.reverted_forms.retain(|id| id != after);
+
+        for ids in [&mut self.earlier_forms, &mut self.reverted_forms] {
+            ids.drain(..ids.len().saturating_sub(MANIFESTS_MAX));
+        }
+    }
 }
 
 /// By each field that a part writes, the fingerprint that this field had then. That is the form to which it converts.
@@ -61,12 +82,17 @@ pub(crate) struct Since {
     pub(crate) missed: Vec<Conversions>,
     /// The fields whose form has changed without a conversion, in its own manifest or before.
     pub(crate) unconverted: BTreeSet<String>,
-    /// Its manifest was rolled back, so no later part was written for its state.
+    /// Its manifest or its input was rolled back, so no later part was written for its state.
     pub(crate) is_reverted: bool,
 }
 
 fn hash_of(definition: &SagaDef) -> String {
     format!("{:.12}", definition.manifest_hash())
+}
+
+fn id_of_forms(forms: &BTreeMap<String, String>) -> String {
+    let parts = Vec::from_iter(forms.iter().flat_map(|(field, form)| [field.as_str(), form.as_str()]));
+    format!("{:.12}", derive_hex(&parts))
 }
 
 fn parts_of(definition: &SagaDef) -> Vec<MigrationPart> {
@@ -107,6 +133,7 @@ impl Lineage {
     fn continue_with(&mut self, definition: &SagaDef) {
         self.pin.clone_from(&definition.pin.id);
         let earlier_forms = std::mem::replace(&mut self.forms, definition.pin.fingerprints.state.clone());
+        let earlier_id = id_of_forms(&earlier_forms);
         let is_changed =
             |(field, earlier): &(String, String)| self.forms.get(field).is_some_and(|form| form != earlier);
         let mut changed: BTreeSet<String> =
@@ -115,6 +142,9 @@ impl Lineage {
         // A field also gets another form if only its input changes, such as the payload from a parent.
         let hash = hash_of(definition);
         if let Some(last) = self.manifests.last_mut().filter(|last| last.hash == hash) {
+            if !changed.is_empty() {
+                last.change_forms(earlier_id, &id_of_forms(&self.forms));
+            }
             last.unconverted.extend(changed);
             return;
         }
@@ -144,7 +174,7 @@ impl Lineage {
         changed.retain(|field| parts.values().all(|forms| !forms.contains_key(field)));
 
         self.manifests.iter_mut().for_each(|manifest| manifest.reverted.retain(|reverted| *reverted != hash));
-        self.manifests.push(Manifest { hash, parts, unconverted: changed, reverted: Vec::new() });
+        self.manifests.push(Manifest { hash, parts, unconverted: changed, ..Manifest::default() });
         self.manifests.drain(..self.manifests.len().saturating_sub(MANIFESTS_MAX));
     }
 
@@ -172,11 +202,63 @@ impl Lineage {
             unconverted.extend(manifest.unconverted.iter().cloned());
         }
 
+        let own_forms = id_of_forms(&own.pin.fingerprints.state);
+        let is_reverted =
+            |manifest: &Manifest| manifest.hash != hash || manifest.reverted_forms.contains(&own_forms);
         Since {
             pending,
             unconverted,
             missed: not_had.into_values().cloned().collect(),
-            is_reverted: at.is_some_and(|at| self.manifests[at].hash != hash),
+            is_reverted: at.is_some_and(|at| is_reverted(&self.manifests[at])),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cloudlysis_manifest::manifest::{App, SourceFile};
+
+    /// The child, whose parent gives it this amount.
+    fn child(amount: &str, migrate: &str) -> SagaDef {
+        let parent = format!(
+            "saga: parent\ncorrelate: {{ bill.sent: event.aggregate_id }}\nstarts_on: [bill.sent]\non_event:\n  bill.sent:\n    \
+             work: [{{ name: pay, saga: {{ name: child, payload: {{ cents: = {amount} }} }} }}]\n    complete: true"
+        );
+        let child = format!(
+            "saga: child\nstarts_on: [parent.started]\non_event:\n  parent.started:\n    \
+             state: {{ cents: = event.payload.cents }}\n    complete: true\n{migrate}"
+        );
+        let bill = "aggregate: bill\ninitial_state: {}\ncommands: { send: { events: [{ type: sent }] } }\nevents: { sent: {} }";
+
+        let files = [
+            ("app", "app: a"),
+            ("aggregates/bill", bill),
+            ("sagas/parent", &parent),
+            ("sagas/child", &child),
+        ];
+        let files =
+            files.map(|(path, text)| SourceFile { path: format!("{path}.yaml"), text: text.to_owned() });
+        let app = App::load(&files, &BTreeMap::new()).expect("valid manifests");
+        SagaDef::clone(&app.sagas[&Name::parse("child").expect("a name")])
+    }
+
+    #[test]
+    fn a_change_of_the_input_counts_like_one_of_the_manifest() {
+        let in_cents = child("1200", "");
+        let in_euros = child("1200 / 100", "");
+        let converting = child("1200 / 100", "migrate: { set: { cents: = state.cents / 100 } }");
+        let since = |own, deployed: &[&SagaDef]| {
+            let mut lineage = Lineage::default();
+            deployed.iter().chain([&&converting]).for_each(|definition| lineage.continue_with(definition));
+            let since = lineage.since(own, &converting);
+            (since.unconverted.contains("cents"), since.is_reverted)
+        };
+
+        assert_eq!(since(&in_cents, &[&in_cents]), (false, false));
+        assert_eq!(since(&in_euros, &[&in_cents, &in_euros]), (true, false));
+        assert_eq!(since(&in_euros, &[&in_cents, &in_euros, &in_cents]), (true, true));
+        assert_eq!(since(&in_cents, &[&in_cents, &in_euros, &in_cents]), (true, false));
+        assert_eq!(since(&in_euros, &[&in_cents, &in_euros, &in_cents, &in_euros]), (true, false));
     }
 }
