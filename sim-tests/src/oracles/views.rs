@@ -335,7 +335,10 @@ impl Fold {
 
         let before = self.sources.get(subject).copied().unwrap_or_default();
         let were_discarded = released.iter().fold(before, Source::without) == source;
-        if !were_discarded {
+
+        // The first event of an aggregate can be replayed in a replacement after the old copy has applied its erasure.
+        let is_left_out = !self.applied.contains(subject) && self.note_if_left_out(subject, turn)?;
+        if !were_discarded && !is_left_out {
             let mut all_applied = true;
             for message in released {
                 all_applied &= self.project(message, touched)?;

@@ -25,9 +25,8 @@ impl Fold {
     ) -> Result<(), Violation> {
         let subject = message.subject.to_string();
         let unreadable = |halt: Halt| Violation::of_halt(turn.node, &halt);
-        if !self.sources.contains_key(&subject) && self.has_left_out(&subject, turn).map_err(unreadable)? {
-            self.check_is_erased(&subject, turn)?;
-            self.erased.insert(subject.clone());
+        if !self.sources.contains_key(&subject) {
+            self.note_if_left_out(&subject, turn)?;
         }
 
         match Repair::read(&turn.rows, &self.name, &subject, message.seq).map_err(unreadable)? {
@@ -41,6 +40,17 @@ impl Fold {
             }
             Some(Repair::Dropped) | None => self.apply(message, touched),
         }
+    }
+
+    /// Returns whether the version leaves out this aggregate. Only one that is erased may be left out.
+    pub(super) fn note_if_left_out(&mut self, subject: &str, turn: &Turn<'_>) -> Result<bool, Violation> {
+        let is_left_out =
+            self.has_left_out(subject, turn).map_err(|halt| Violation::of_halt(turn.node, &halt))?;
+        if is_left_out {
+            self.check_is_erased(subject, turn)?;
+            self.erased.insert(subject.to_owned());
+        }
+        Ok(is_left_out)
     }
 
     /// Whether the store says that the aggregate is erased, and that the rows have none of its events.
