@@ -47,24 +47,25 @@ struct Manifest {
     /// The manifests that came after it, and were rolled back.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reverted: Vec<String>,
-    /// The ids of the forms that its state had before the latest, oldest first. Other files change them, such as that of a parent.
+    /// The ids of the forms that its state has had, oldest first. Other files change them, such as that of a parent.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    earlier_forms: Vec<String>,
+    forms: Vec<String>,
     /// The ids of the forms that were rolled back.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reverted_forms: Vec<String>,
 }
 
 impl Manifest {
-    /// Records that the state has got other forms. A return to earlier ones is a rollback.
-    fn change_forms(&mut self, before: String, after: &str) {
-        self.earlier_forms.push(before);
-        if let Some(at) = self.earlier_forms.iter().position(|id| id == after) {
-            self.reverted_forms.extend(self.earlier_forms.drain(at..));
+    /// Records the forms that its state has now. A return to earlier ones is a rollback.
+    fn note_forms(&mut self, id: String) {
+        if let Some(at) = self.forms.iter().position(|known| *known == id) {
+            self.reverted_forms.extend(self.forms.drain(at + 1..));
+            return;
         }
-        self.reverted_forms.retain(|id| id != after);
 
-        for ids in [&mut self.earlier_forms, &mut self.reverted_forms] {
+        self.reverted_forms.retain(|reverted| *reverted != id);
+        self.forms.push(id);
+        for ids in [&mut self.forms, &mut self.reverted_forms] {
             ids.drain(..ids.len().saturating_sub(MANIFESTS_MAX));
         }
     }
@@ -133,7 +134,7 @@ impl Lineage {
     fn continue_with(&mut self, definition: &SagaDef) {
         self.pin.clone_from(&definition.pin.id);
         let earlier_forms = std::mem::replace(&mut self.forms, definition.pin.fingerprints.state.clone());
-        let earlier_id = id_of_forms(&earlier_forms);
+        let forms_id = id_of_forms(&self.forms);
         let is_changed =
             |(field, earlier): &(String, String)| self.forms.get(field).is_some_and(|form| form != earlier);
         let mut changed: BTreeSet<String> =
@@ -142,14 +143,14 @@ impl Lineage {
         // A field also gets another form if only its input changes, such as the payload from a parent.
         let hash = hash_of(definition);
         if let Some(last) = self.manifests.last_mut().filter(|last| last.hash == hash) {
-            if !changed.is_empty() {
-                last.change_forms(earlier_id, &id_of_forms(&self.forms));
-            }
+            last.note_forms(forms_id);
             last.unconverted.extend(changed);
             return;
         }
 
         if let Some(at) = self.manifests.iter().position(|manifest| manifest.hash == hash) {
+            self.manifests[at].note_forms(forms_id);
+
             let later = self.manifests.split_off(at + 1).into_iter();
             let reverted = &mut self.manifests[at].reverted;
             reverted.extend(later.flat_map(|manifest| manifest.reverted.into_iter().chain([manifest.hash])));
@@ -174,7 +175,13 @@ impl Lineage {
         changed.retain(|field| parts.values().all(|forms| !forms.contains_key(field)));
 
         self.manifests.iter_mut().for_each(|manifest| manifest.reverted.retain(|reverted| *reverted != hash));
-        self.manifests.push(Manifest { hash, parts, unconverted: changed, ..Manifest::default() });
+        self.manifests.push(Manifest {
+            hash,
+            parts,
+            unconverted: changed,
+            forms: vec![forms_id],
+            ..Manifest::default()
+        });
         self.manifests.drain(..self.manifests.len().saturating_sub(MANIFESTS_MAX));
     }
 
@@ -260,5 +267,9 @@ mod tests {
         assert_eq!(since(&in_euros, &[&in_cents, &in_euros, &in_cents]), (true, true));
         assert_eq!(since(&in_cents, &[&in_cents, &in_euros, &in_cents]), (true, false));
         assert_eq!(since(&in_euros, &[&in_cents, &in_euros, &in_cents, &in_euros]), (true, false));
+
+        // One rollback reverts both the input and a later manifest.
+        let later = child("1200 / 100", "auto_migrate: true");
+        assert_eq!(since(&in_euros, &[&in_cents, &in_euros, &later, &in_cents]), (true, true));
     }
 }
