@@ -4,6 +4,7 @@
 //! An input consists of files. Each begins with a line `=== PATH`. The text before the first such line is `app.yaml`.
 
 use cloudlysis_core::manifest::{App, Diagnostic, SourceFile};
+use cloudlysis_core::source::{shorthand, yaml};
 use std::collections::BTreeMap;
 
 pub fn run(data: &[u8]) {
@@ -14,6 +15,8 @@ pub fn run(data: &[u8]) {
     for diagnostic in &diagnostics {
         check_position(diagnostic, &files);
     }
+
+    files.iter().for_each(check_long_form);
 
     files.reverse();
     assert_eq!(load(&files), diagnostics);
@@ -40,6 +43,18 @@ fn load(files: &[SourceFile]) -> Vec<Diagnostic> {
             errors
         }
     }
+}
+
+/// The long form of a file has no shorthands left.
+fn check_long_form(file: &SourceFile) {
+    let Ok(mut root) = yaml::parse(&file.path, &file.text) else { return };
+    if !shorthand::expand(&file.path, &mut root).errors.is_empty() {
+        return;
+    }
+
+    let long = root.to_json();
+    shorthand::expand(&file.path, &mut root);
+    assert_eq!(root.to_json(), long);
 }
 
 fn check_position(diagnostic: &Diagnostic, files: &[SourceFile]) {

@@ -18,6 +18,7 @@
 //! those of the [`members`] are in the same bucket.
 
 pub mod aggregates;
+mod deletion;
 pub mod members;
 pub mod records;
 mod streams;

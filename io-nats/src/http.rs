@@ -34,7 +34,7 @@ pub use errors::{SetupError, causes, with_causes};
 pub use other_requests::client;
 pub use proxy::Proxy;
 
-use crate::response::{self, TooLong};
+use crate::response::{self, Lost};
 use crate::secrets::{CredentialError, KeyEncoding, SecretReader, Secrets};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -383,31 +383,15 @@ fn responded(Response { status, headers, body }: Response, attempt: Attempt<'_>)
 
     let body = match body {
         Ok(bytes) => response::body_of(&bytes, header(CONTENT_TYPE)),
-        Err(BodyError::TooLong) => Err(TooLong),
-        // A retry would get the same encoding.
-        Err(BodyError::UnsupportedEncoding(encoding)) => {
-            tracing::warn!(
-                effect = attempt.definition.map(|definition| definition.name.as_str()),
-                status,
-                ?encoding,
-                "a response has an encoding other than gzip or deflate: its body is ignored"
-            );
-            Ok(Value::Null)
-        }
+        Err(BodyError::TooLong) => Err(Lost::TooLong),
+        Err(BodyError::UnsupportedEncoding(encoding)) => Err(Lost::UnsupportedEncoding(encoding)),
         // The status says that the request was not processed. The body is only informative.
         Err(BodyError::Interrupted(_)) if NOT_NOW_STATUSES.contains(&status) => Ok(Value::Null),
         // The service has decided, but the saga needs the body: the call must be retried with the same key.
         Err(BodyError::Interrupted(reason)) => return CallResult::unknown(reason),
     };
 
-    let body = body.unwrap_or_else(|TooLong| {
-        tracing::warn!(
-            status,
-            bytes_max = response::BODY_BYTES_MAX,
-            "a response is too long: its body is ignored"
-        );
-        Value::Null
-    });
+    let Responded { body, body_lost, .. } = response::responded(status, body);
     let names = attempt.definition.map(EffectDef::response_headers).filter(|_| attempt.is_success(status));
     let body = match names {
         Some([]) | None => body,
@@ -415,7 +399,7 @@ fn responded(Response { status, headers, body }: Response, attempt: Attempt<'_>)
             serde_json::json!({ "headers": selected_headers(&headers, names), "body": body })
         }
     };
-    CallResult::responded(Responded { status, body, retry_after_ms })
+    CallResult::responded(Responded { status, body, body_lost, retry_after_ms })
 }
 
 /// UTF-8, or else Latin-1, which HTTP once prescribed.

@@ -7,13 +7,15 @@
 //! | declared as text, and neither a JSON object nor a JSON array | the text, unchanged |
 //! | declared as text in ISO 8859-1 | the text |
 //! | JSON with more than 120 levels | the text |
-//! | anything else | text; bytes that are not UTF-8 become U+FFFD |
-//! | longer than an event can carry | `null`: the status is enough to decide, and a retry would not get a shorter body |
+//! | any other UTF-8 without a zero byte | the text |
+//! | other bytes, or longer than an event can carry | none: the body is [`Lost`], because a retry would get the same |
 
+use cloudlysis_core::effect::Responded;
 use cloudlysis_core::json::check_payload_depth;
 use cloudlysis_core::source::{exact, repair};
 use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use serde_json::Value;
+use thiserror::Error;
 
 /// Space for the other fields in the payload of the event that carries the body.
 const ENVELOPE_BYTES: usize = 1 << 10;
@@ -23,15 +25,38 @@ pub(crate) const BODY_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - ENVELOPE_BYTES;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// The body is longer than [`BODY_BYTES_MAX`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct TooLong;
+/// Why a body cannot be passed to a saga.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub(crate) enum Lost {
+    #[error("it has more than {BODY_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("it is not text in UTF-8")]
+    NotText,
+    #[error("it has the encoding {0:?}, and not gzip or deflate")]
+    UnsupportedEncoding(String),
+}
+
+/// The response with this status and this body.
+pub(crate) fn responded(status: u16, body: Result<Value, Lost>) -> Responded {
+    match body {
+        Ok(body) => Responded::new(status, body),
+        Err(why) => {
+            tracing::warn!(status, "the body of a response is lost: {why}");
+            Responded { body_lost: true, ..Responded::new(status, Value::Null) }
+        }
+    }
+}
 
 /// Reads a body; `content_type` is the header of the response.
-pub(crate) fn body_of(bytes: &[u8], content_type: Option<&str>) -> Result<Value, TooLong> {
+pub(crate) fn body_of(bytes: &[u8], content_type: Option<&str>) -> Result<Value, Lost> {
     let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
     if bytes.trim_ascii().is_empty() {
         return Ok(Value::Null);
+    }
+
+    // UTF-16 and many binary formats are also valid UTF-8.
+    if bytes.contains(&0) {
+        return Err(Lost::NotText);
     }
 
     let declared = content_type.unwrap_or_default().trim_start().to_ascii_lowercase();
@@ -42,12 +67,12 @@ pub(crate) fn body_of(bytes: &[u8], content_type: Option<&str>) -> Result<Value,
     let value = match json {
         Some(value) => value,
         None if is_latin() => Value::String(bytes.iter().copied().map(char::from).collect()),
-        None => Value::String(String::from_utf8_lossy(bytes).into_owned()),
+        None => Value::from(str::from_utf8(bytes).map_err(|_| Lost::NotText)?),
     };
 
     // Escaping makes text longer, but at most six times.
     let fits = bytes.len() * 6 <= BODY_BYTES_MAX || value.to_string().len() <= BODY_BYTES_MAX;
-    if fits { Ok(value) } else { Err(TooLong) }
+    if fits { Ok(value) } else { Err(Lost::TooLong) }
 }
 
 /// Reads JSON without losing information: numbers that cannot be represented exactly become text. One incomplete surrogate
@@ -88,7 +113,6 @@ mod tests {
             (b"null", Some("Text/Plain; charset=utf-8"), json!("null")),
             (b"{\"id\":1}", Some("text/html"), json!({ "id": 1 })),
             (b"<html>", None, json!("<html>")),
-            (b"Zo\xeb", None, json!("Zo\u{fffd}")),
             (b"Zo\xeb", Some("text/plain; charset=ISO-8859-1"), json!("Zo\u{eb}")),
             (b"{\"id\":18446744073709551617,\"n\":1}", None, json!({ "id": "18446744073709551617", "n": 1 })),
             (
@@ -105,9 +129,16 @@ mod tests {
     fn a_body_that_no_event_can_carry_is_too_long_at_every_size() {
         let text = |bytes: usize| vec![b'x'; bytes];
         assert!(body_of(&text(BODY_BYTES_MAX - 2), None).is_ok());
-        for bytes in [text(BODY_BYTES_MAX - 1), text(4 * BODY_BYTES_MAX), vec![0x80; BODY_BYTES_MAX / 2]] {
-            assert_eq!(body_of(&bytes, None), Err(TooLong), "{}", bytes.len());
+        for bytes in [text(BODY_BYTES_MAX - 1), text(4 * BODY_BYTES_MAX), vec![0x01; BODY_BYTES_MAX / 2]] {
+            assert_eq!(body_of(&bytes, None), Err(Lost::TooLong), "{}", bytes.len());
         }
+    }
+
+    #[test]
+    fn bytes_that_are_not_text_are_lost() {
+        assert_eq!(body_of(b"{\0}\0", Some("application/json; charset=utf-16le")), Err(Lost::NotText));
+        assert_eq!(body_of(b"%PDF-1.7\n\xe2\xe3", Some("application/pdf")), Err(Lost::NotText));
+        assert_eq!(body_of(b"{\"name\":\"Zo\xeb\"}", Some("application/json")), Err(Lost::NotText));
     }
 
     #[test]

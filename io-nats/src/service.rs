@@ -16,7 +16,7 @@
 
 use crate::connect::Connection;
 use crate::http::{Attempt, CallResult, forbidden, unreachable};
-use crate::response::{self, TooLong};
+use crate::response;
 use crate::secrets::{SecretReader, Secrets};
 use async_nats::client::PublishErrorKind;
 use async_nats::{HeaderMap, HeaderName, HeaderValue, Message, StatusCode, Subscriber};
@@ -193,16 +193,10 @@ fn responded(reply: &Message) -> Responded {
         }
     };
 
-    let body = response::body_of(&reply.payload, None).unwrap_or_else(|TooLong| {
-        tracing::warn!(
-            status,
-            bytes_max = response::BODY_BYTES_MAX,
-            "a reply is too long: its body is ignored"
-        );
-        Value::Null
+    let body = response::body_of(&reply.payload, None).map(|body| {
+        // Services often describe an error only in the headers.
+        let only_in_headers = body.is_null() && status != OK;
+        if only_in_headers { json!({ "code": code, "error": error }) } else { body }
     });
-    // Services often describe an error only in the headers.
-    let only_in_headers = body.is_null() && status != OK && (error.is_some() || code.is_some());
-    let body = if only_in_headers { json!({ "code": code, "error": error }) } else { body };
-    Responded::new(status, body)
+    response::responded(status, body)
 }

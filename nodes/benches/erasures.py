@@ -178,6 +178,7 @@ def measure(root: Path, urls: list[str], events: int, erasures: int, seconds: in
         time.sleep(1)
     print(f"all views and files are clean {time.monotonic() - ended:.0f} s after the load")
     found = {json.dumps([total["row"]["cents"], total.get("includes_erased")]) for total in totals(urls)}
+    print(f"totals and marks: {sorted(found)}; the remaining orders have {expected}")
 
     after, speed_after = measure_load(root, urls[0], seconds // 12, "afterwards")
     share = 2 * meanwhile / (before + after)
@@ -186,7 +187,6 @@ def measure(root: Path, urls: list[str], events: int, erasures: int, seconds: in
 
     print(f"{row['events']} events, {erasures} erasures in {seconds} s; builds of the two replicas: {builds}")
     print(f"commands keep {share:.0%} of their rate, and {share_at_equal_speed:.0%} at an equal speed of the CPU")
-    print(f"totals and marks: {sorted(found)}; the remaining orders have {expected}")
     return found == {json.dumps([expected, None])} and share >= GOAL
 
 

@@ -42,7 +42,7 @@ pub use aggregate::{Aggregate, EraseAggregate};
 pub use application::ApplicationArguments;
 pub(crate) use application::overrides_of_environment;
 pub use audit::Audit;
-pub use batch::{Batch, BatchOptions, EffectBatch, InstanceBatch, NamedBatch, UnsettledStage};
+pub use batch::{Batch, BatchOptions, EffectBatch, InstanceBatch, NamedBatch, RestartStep, UnsettledStage};
 pub use bench::{Bench, BenchBrokerArguments, BenchEffects, BenchJournal, BenchSagaArguments, Durability};
 pub use broker::BrokerAccess;
 pub use clock::ClockVerb;
@@ -142,6 +142,9 @@ pub enum Verb {
         /// Some editors add this option. It changes nothing.
         #[arg(long)]
         stdio: bool,
+        /// Some editors add this option. The server ends when its input is closed.
+        #[arg(long = "clientProcessId", value_name = "PID")]
+        client_process_id: Option<u32>,
     },
     /// Print a JSON Schema of manifests, for editors.
     Schema(SchemaArguments),
@@ -494,9 +497,9 @@ pub enum Saga {
         /// Id of the instance. Without it, all instances that `saga ls` lists are exported.
         correlation: Option<String>,
     },
-    /// Restart a finished instance with its first event.
+    /// Restart a finished instance with its first event, or from a step.
     ///
-    /// The instance requests all its commands and effects again. Nothing is compensated.
+    /// Without `--from`, the instance requests all its commands and effects again. Nothing is compensated.
     Restart {
         #[command(flatten)]
         node: NodeArguments,
@@ -509,7 +512,9 @@ pub enum Saga {
         /// With this number, the command can be repeated safely: it restarts the instance once.
         #[arg(long)]
         restarts: Option<u32>,
-        /// Show what the instance would request first, and change nothing.
+        #[command(flatten)]
+        step: RestartStep,
+        /// Show what the instance would keep, request, do twice and leave out, and change nothing.
         #[arg(long)]
         dry_run: bool,
     },

@@ -240,9 +240,9 @@ fn upgrade(file: &mut SourceFile, edition: u8) {
     }
 
     if file.path == SUMMARY {
-        let placed = "        status: placed\n";
+        let placed = "      status: placed\n";
         assert!(file.text.contains(placed), "the view has changed");
-        file.text = file.text.replacen(placed, &format!("{placed}        edition: {edition}\n"), 1);
+        file.text = file.text.replacen(placed, &format!("{placed}      edition: {edition}\n"), 1);
     }
 
     if file.path == ORDER && edition == VIEWS_EDITION {

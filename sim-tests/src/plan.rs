@@ -13,7 +13,8 @@ use crate::fault_kinds::{Faults, OneIn};
 use crate::generated::{Feature, HIDE_RACES, Shape};
 use crate::node_id::NodeId;
 use crate::outages::{Loss, Outage, ReplicaFault, Troubles};
-use cloudlysis_core::faults::InjectedFaults;
+use cloudlysis_core::faults::{InjectedFault, InjectedFaults};
+use cloudlysis_core::registry::faults;
 use cloudlysis_core::saga::Dispatch;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::{Checks, aggregate, consumer, effect, fairness, outbox, timers};
@@ -210,7 +211,7 @@ impl WorldPlan {
     fn with_generated(mut self) -> Self {
         let mut rng = Rng::new(self.seed).fork("outages");
         self.application = Application::Generated;
-        self.shape = Shape::draw(self.seed);
+        self.shape = draw_shape(self.seed, self.injected);
         self.deployments = Deployment::draw_all(self.seed, &self.shape);
         self.deploys &= self.deployments.is_empty();
         self.replica_fault = ReplicaFault::draw(&mut Rng::new(self.seed).fork("replica"));
@@ -358,6 +359,21 @@ impl WorldPlan {
 fn draw_fairness(rng: &mut Rng) -> fairness::Limits {
     let slice_ns = *rng.pick(&[1, 4, 30, u64::MAX, u64::MAX, u64::MAX]);
     fairness::Limits { slice_ns, bytes_max: *rng.pick(&[1, 2_000, 1 << 30]) }
+}
+
+fn draw_shape(seed: u64, injected: InjectedFaults) -> Shape {
+    const OF_RESTARTS: [InjectedFault; 3] = [
+        faults::SAGA_RESTART_KEEPS_UNDONE,
+        faults::SAGA_RESTART_IGNORES_LEFTOVERS,
+        faults::EFFECT_HIDES_LOST_BODY,
+    ];
+
+    let mut shape = Shape::draw(seed);
+    // The known seeds of the other injected faults were found without it.
+    if injected != InjectedFaults::NONE && !OF_RESTARTS.into_iter().any(|fault| injected.has(fault)) {
+        shape.features.remove(&Feature::Restarts);
+    }
+    shape
 }
 
 /// Some worlds pull their messages one at a time after each start. None crashes often enough to reach the limit.

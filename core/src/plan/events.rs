@@ -444,7 +444,7 @@ impl<'a> EventChecks<'a> {
         }
 
         let summary = format!(
-            "{events} stored; {} form(s) and {} aggregate(s) tried",
+            "{events} stored; checked {} shape(s) of them, and replayed {} aggregate(s)",
             self.tried.len(),
             self.histories
         );

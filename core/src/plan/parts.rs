@@ -235,7 +235,7 @@ fn effects(active: &App, next: &App, work: &OpenWork) -> Vec<Finding> {
                 Some(finding.counting(*with_default).with_remedy(READ_BOTH))
             }
             Some(_) if is_job => {
-                Some(Finding::note(section, format!("`{name}`: {pinned} open job(s) keep the earlier schema of their result")))
+                Some(Finding::note(section, format!("`{name}`: {pinned} open job(s) keep their `key`, their `head_start` and the schema of their result; those that are queued need no slot")))
             }
             Some(_) => {
                 let message = format!(

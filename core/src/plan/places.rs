@@ -1,7 +1,8 @@
 //! Finds a manifest, or the line of one of its keys, in the files of an application.
 
 use crate::manifest::App;
-use crate::source::yaml::{self, Node, Yaml};
+use crate::source::shorthand;
+use crate::source::yaml::{Node, Yaml};
 use crate::wire::id::Name;
 use serde_json::Value;
 
@@ -37,7 +38,7 @@ impl Place {
     }
 }
 
-/// The manifest of this kind and name as it is written, or null.
+/// The manifest of this kind and name in its long form, or null.
 pub(super) fn manifest_of(app: &App, kind: &str, name: &Name) -> Value {
     find(app, kind, name).map(|(_, manifest)| manifest.to_json()).unwrap_or_default()
 }
@@ -54,7 +55,7 @@ fn find<'a>(app: &'a App, kind: &str, name: &Name) -> Option<(&'a str, Node)> {
         .filter(|(file, text)| file.starts_with(kind) && text.contains(name.as_str()));
 
     let mut manifests =
-        likely.chain(others).filter_map(|(file, text)| Some((file.as_str(), yaml::parse(file, text).ok()?)));
+        likely.chain(others).filter_map(|(file, text)| Some((file.as_str(), shorthand::parse(file, text)?)));
     manifests
         .find(|(_, manifest)| entry(manifest, kind).is_some_and(|(_, own)| own.to_json() == name.as_str()))
 }

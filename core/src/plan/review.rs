@@ -19,8 +19,8 @@ const KEEP_OR_MIGRATE: &str = "keep the earlier name or field beside the new one
                                the saga `auto_migrate: true`";
 const KEEP_NAME: &str =
     "keep the earlier name or field beside the new one until these instances have finished";
-const KEEP_RECEIVER: &str = "keep what this step needs, and make new fields optional, until these instances have finished or are \
-                             migrated; do the rest in a later deployment";
+const KEEP_RECEIVER: &str = "deploy twice: first change the saga, and migrate these instances or let them finish; then remove or \
+                             change what this step uses";
 const KEEP_FIELD: &str =
     "keep the field as it is until these instances have finished, and put the new value into a new field";
 const MIGRATE: &str = "keep this saga, and give it `auto_migrate: true`";

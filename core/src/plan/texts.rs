@@ -3,7 +3,7 @@
 use super::places::manifest_of;
 use crate::CollectTree;
 use crate::manifest::{App, SagaDef};
-use crate::source::yaml;
+use crate::source::shorthand;
 use crate::wire::id::Name;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,7 +70,7 @@ impl Manifest {
 /// The files whose paths begin with this prefix.
 pub(super) fn files_in<'a>(app: &'a App, prefix: &'a str) -> impl Iterator<Item = Value> + 'a {
     let files = app.sources.texts().iter().filter(move |(path, _)| path.starts_with(prefix));
-    files.filter_map(|(path, text)| Some(yaml::parse(path, text).ok()?.to_json()))
+    files.filter_map(|(path, text)| Some(shorthand::parse(path, text)?.to_json()))
 }
 
 /// A value, and all values inside it.

@@ -16,9 +16,10 @@
 //!
 //! Limits: [`AT_ONCE_MAX`] aggregates in one plan. An announcement is kept for [`ANNOUNCED_FOR`], and until all mirrors have applied it.
 
+pub use super::deletion::ErasedAggregate;
 use super::members::Members;
 use super::records::{CopyKind, record_subject};
-use super::streams::{REPLACED_WITHIN, delete, list_consumers, overwrite, purge, replicas, stream_info};
+use super::streams::{REPLACED_WITHIN, list_consumers, purge, replicas, stream_info};
 use super::{
     Bucket, ErasureError, PREFIX, Pending, STREAM, StreamRecord, extent, read, result_of, stream_subject,
 };
@@ -33,8 +34,7 @@ use cloudlysis_core::wire::id::derive_hex;
 use cloudlysis_core::wire::jetstream::StreamInfo;
 use cloudlysis_core::wire::stream::PlatformStream;
 use cloudlysis_core::wire::subject::Route;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use std::time::Duration;
 
 const EVENTS: PlatformStream = PlatformStream::AggregateEvents;
@@ -47,17 +47,6 @@ const PRODUCER_PAUSE: Duration = Duration::from_secs(1);
 /// A follower answers the heartbeat of its leader every second.
 const SILENT_MAX: Duration = Duration::from_secs(3);
 
-/// An aggregate with the event `erased`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ErasedAggregate {
-    pub subject: String,
-    /// The sequence of that event.
-    pub seq: u64,
-    /// The sequences of its claims of unique values. Their subjects would confirm a guessed value.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub claims: Vec<u64>,
-}
-
 /// A plan that is not recorded yet. It lacks the claims of its aggregates.
 #[derive(Debug)]
 pub struct Draft {
@@ -65,7 +54,7 @@ pub struct Draft {
     /// The number of their events.
     events: u64,
     /// The stream before any of them was examined.
-    pub before: Extent,
+    before: Extent,
     record: StreamRecord,
     revision: u64,
 }
@@ -188,47 +177,6 @@ async fn repeat_erasure(broker: &JetStreamClient, erasure: StoredMessage, last_s
 
     // The next round sees whether it was stored.
     drop(broker.publish(erasure.subject, &copied, erasure.payload).await);
-}
-
-impl ErasedAggregate {
-    #[must_use]
-    pub const fn new(subject: String, seq: u64) -> Self {
-        Self { subject, seq, claims: Vec::new() }
-    }
-
-    /// Deletes its claims and its earlier events. The events come last, because they show whether the deletion has finished.
-    async fn delete_in(&self, broker: &JetStreamClient) -> Result<(), ErasureError> {
-        let stream = broker.stream(EVENTS);
-        for seq in &self.claims {
-            // After a restore, the sequence can belong to another message.
-            if event(broker, MessageSelector::At(*seq)).await?.is_some_and(|message| is_claim(&message)) {
-                delete(broker, stream, *seq).await?;
-            }
-        }
-        overwrite(broker, stream, &self.subject, self.seq).await.map(drop)
-    }
-
-    /// Whether a stream still has any of these messages.
-    async fn is_in(&self, broker: &JetStreamClient) -> Result<bool, ErasureError> {
-        for seq in &self.claims {
-            if event(broker, MessageSelector::At(*seq)).await?.is_some() {
-                return Ok(true);
-            }
-        }
-
-        let first = event(broker, MessageSelector::NextOn(&self.subject, 1)).await?;
-        Ok(first.is_some_and(|first| first.seq < self.seq))
-    }
-
-    /// The number of messages that the stream still has besides `erased`.
-    ///
-    /// # Errors
-    /// If the broker refuses the request or does not answer.
-    pub async fn messages_left(&self, broker: &JetStreamClient) -> Result<u64, ErasureError> {
-        let info =
-            stream_info(broker, broker.stream(EVENTS), &json!({ "subjects_filter": self.subject })).await?;
-        Ok(info.state.subjects.values().sum::<u64>().saturating_sub(1))
-    }
 }
 
 /// Whether a server with a replica of the event stream is away. It would learn that events are deleted, but keep their bytes.

@@ -113,8 +113,12 @@ async fn a_compressed_answer_is_decoded_although_compression_was_not_requested()
     );
 }
 
+fn with_lost_body(status: u16) -> Responded {
+    Responded { body_lost: true, ..Responded::new(status, Value::Null) }
+}
+
 #[tokio::test]
-async fn a_body_that_is_too_long_is_dropped_and_the_status_is_returned() {
+async fn a_body_that_is_too_long_is_lost_and_the_status_is_returned() {
     let responding_with = |bytes: usize| {
         let body = format!("\"{}\"", "x".repeat(bytes - 2));
         responding_once(format!("HTTP/1.1 201 Created\r\ncontent-length: {bytes}\r\n\r\n{body}"))
@@ -123,7 +127,7 @@ async fn a_body_that_is_too_long_is_dropped_and_the_status_is_returned() {
     assert_eq!(longest.body.as_str().map(str::len), Some(BODY_BYTES_MAX - 2));
     for bytes in [BODY_BYTES_MAX + 1, RESPONSE_BYTES_MAX, RESPONSE_BYTES_MAX + 1, 3 * RESPONSE_BYTES_MAX] {
         let outcome = call(&responding_with(bytes)).await;
-        assert_eq!(outcome, Outcome::Done(Responded::new(201, Value::Null)), "{bytes}");
+        assert_eq!(outcome, Outcome::Done(with_lost_body(201)), "{bytes}");
     }
 }
 

@@ -41,13 +41,17 @@ export async function go(page: Page, section: string) {
   await link(page.getByRole("navigation", { name: "Sections" }), section).click();
 }
 
-/** Presses the button for this verb, confirms the dialog, and returns the command line that it has shown. */
+/**
+ * Presses the button for this verb, confirms the dialog, and returns the command line that it has shown.
+ * `dryRun` is the result of a dry run that needs the fields.
+ */
 export async function act(
   page: Page,
   within: Page | Locator,
   verb: string,
   result: string,
   fields: Record<string, string | true> = {},
+  dryRun?: string,
 ) {
   await within.locator(`button[data-verb="${verb}"]`).click();
   const dialog = page.getByRole("dialog");
@@ -62,8 +66,14 @@ export async function act(
     else await field.fill(value);
   }
   const line = await dialog.locator(".command").innerText();
-  await dialog.locator(".actions button").first().click();
-  await expect(dialog.getByRole("status")).toContainText(result);
+  const submit = dialog.locator(".actions button").first();
+  if (dryRun) {
+    await submit.click();
+    await expect(dialog).toContainText(dryRun);
+  }
+  await submit.click();
+  // With the alerts, a failure shows the error.
+  await expect(dialog.getByRole("status").or(dialog.getByRole("alert"))).toContainText([result]);
   await dialog.getByRole("button", { name: "Close" }).click();
   return line;
 }

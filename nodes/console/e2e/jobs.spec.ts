@@ -22,7 +22,7 @@ test("a saga names the worker that it waits for, and its job shows the progress"
   await system.until("acme", "admin/runner/sagas/paper/o-1", "queued");
 
   await page.goto(`${system.url}/console/#/saga?tenant=acme&saga=paper&id=o-1`);
-  await expect(page.getByText("waits for a worker")).toBeVisible();
+  await expect(page.getByText("is queued for a worker")).toBeVisible();
 
   const send = (step: string, body: object) =>
     fetch(`${system.url}/v1/jobs/render/${step}`, {

@@ -109,3 +109,28 @@ test("stuck orders are found by the list, and retried after their manifest is co
   await expect(page.getByRole("main")).toContainText("No item has this result");
   await look(page, "batch");
 });
+
+test("killed orders restart from a step, one or all, and keep their reservations", async ({ page, system }) => {
+  await system.shop();
+  await system.dev("--no-watch");
+  await system.command("acme", "stock.add", "s-0", { qty: 9 });
+  system.payments = "down";
+  for (const id of ["o-1", "o-2", "o-3"]) {
+    await system.command("acme", "order.place", id, { sku: "s-0", qty: 1, cents: 900 });
+    await system.until("acme", `admin/runner/sagas/checkout/${id}`, "charge_card");
+  }
+  for (const verb of ["kill --saga checkout", "settle failed --effect charge_card"]) {
+    expect(system.shell(`cloudlysis batch ${verb} --tenant acme --reason down`), verb).toMatchObject({ status: 0 });
+  }
+  system.payments = "working";
+
+  await page.goto(`${system.url}/console/#/saga?tenant=acme&saga=checkout&id=o-1`);
+  await act(page, page, "saga restart --from", "is running", { Step: "charge" }, "It keeps: order.order_placed");
+  await system.until("acme", "query/order_summary/o-1", "shipped");
+
+  await page.goto(`${system.url}/console/#/sagas?tenant=acme&saga=checkout&status=killed`);
+  await page.getByText("Change all matching instances").click();
+  await act(page, page, "batch restart --from", "has started", { Step: "charge" }, "would change 2 of them");
+  await expect(page.getByRole("main")).toContainText("2 of 2 items processed: 2 done");
+  await system.until("acme", "query/stock_level/s-0", '"on_hand":6');
+});

@@ -205,7 +205,7 @@ function Header({ route }: { route: Route }) {
           <a class="application" href={href("")}>
             {me.application}
           </a>
-          <span class="tag">{me.development ? "dev" : "cluster"}</span>
+          {me.development && <span class="tag">dev</span>}
           {me.read_only && <span class="tag">read-only</span>}
         </div>
         <form role="search" onSubmit={(event) => navigate("search", { q: submitted(event).q })}>

@@ -22,7 +22,10 @@ export const FAILED_MESSAGE = open("failed", "bad");
 export const COMPLETED = ended("completed", "good");
 export const COMPENSATED = ended("compensated", "neutral", "undone");
 
-function ofWorkInFlight({ id }: Work, { waits_for, still_open, quarantined }: Instance): Progress {
+function ofWorkInFlight({ id }: Work, { waits_for, still_open, quarantined, causes }: Instance): Progress {
+  if (causes?.some((wait) => wait.command_id === id && wait.cause === "child_saga" && wait.dead_letter))
+    return open("blocked", "bad");
+
   const awaited = [...waits_for, ...still_open].find((reason) => reason.kind === "work" && reason.command_id === id);
   const effect = awaited?.kind === "work" ? awaited.effect : undefined;
   if (effect?.stage === "parked") return open("parked", "bad");

@@ -17,8 +17,13 @@ pub enum Batch {
     Cancel(InstanceBatch),
     /// End instances without compensation.
     Kill(InstanceBatch),
-    /// Restart finished instances with their first event.
-    Restart(InstanceBatch),
+    /// Restart finished instances with their first event, or from a step.
+    Restart {
+        #[command(flatten)]
+        step: RestartStep,
+        #[command(flatten)]
+        batch: InstanceBatch,
+    },
     /// Pause instances.
     Pause(InstanceBatch),
     /// Resume paused instances, or those that a recovery holds.
@@ -159,4 +164,15 @@ pub enum UnsettledStage {
     Open,
     /// It is parked.
     Parked,
+}
+
+/// Where a restart begins.
+#[derive(Debug, Default, Args)]
+pub struct RestartStep {
+    /// Keep the earlier results, and restart from the last request of this step. `think:30` is its 30th request.
+    #[arg(long, value_name = "STEP")]
+    pub from: Option<String>,
+    /// Restart although these may be done twice or left out. `--dry-run` lists the names.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "from")]
+    pub despite: Vec<String>,
 }

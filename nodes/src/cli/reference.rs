@@ -66,7 +66,7 @@ const JSON: [(&str, &str); 86] = [
     ("dlq select", "on each line one selection, as `dlq selections`"),
     (
         "dlq selections",
-        "on each line `selection`, `state`, `reason`, `selected_at`, `keys`, `left`, `released`, `failed`, `given_back`, `applied`, `superseded`, `discarded`, `by_hand`",
+        "on each line `selection`, `state`, `reason`, `selected_at`, `keys`, `left`, `released`, `failed`, `given_back`, `applied`, `in_flight`, `returned`, `superseded`, `discarded`, `by_hand`",
     ),
     (
         "dlq show",
@@ -139,7 +139,7 @@ const JSON: [(&str, &str); 86] = [
         "saga replay",
         "`messages`, `begun`, `reacted`, `known`, `ended`, `held_back`, `forgotten`, `nobody`, `unreadable`",
     ),
-    ("saga restart", "`status`, `paused`, `changed`, `asks`"),
+    ("saga restart", "`status`, `paused`, `changed`, `asks`, `keeps`, `leftovers`"),
     (
         "saga pause, resume, cancel, kill, migrate, retry",
         "`status`, `paused`, `changed`, `released`; `kill` also `still_open`; `migrate --dry-run`: `changes`, `obstacle`, `complete`, `comparison`, `different_state`",

@@ -10,7 +10,9 @@ use super::request::{
 };
 use super::response::NodeResponse;
 use super::{VerbError, exit, progress};
-use crate::cli::{self, BatchOptions, EffectBatch, InstanceBatch, NamedBatch, NodeArguments, UnsettledStage};
+use crate::cli::{
+    self, BatchOptions, EffectBatch, InstanceBatch, NamedBatch, NodeArguments, RestartStep, UnsettledStage,
+};
 use cloudlysis_backends::admin::messages::PageRequest;
 use cloudlysis_backends::admin::messages::batches::{
     Batch, BatchesPage, EffectsFilter, InstanceId, StartBody, StopBody,
@@ -63,11 +65,19 @@ struct Action {
     payload: Option<Value>,
     outcome: Option<String>,
     may_repeat: bool,
+    step: RestartStep,
 }
 
 impl Action {
-    const fn of(operation: Operation) -> Self {
-        Self { operation, signal: None, payload: None, outcome: None, may_repeat: false }
+    fn of(operation: Operation) -> Self {
+        Self {
+            operation,
+            signal: None,
+            payload: None,
+            outcome: None,
+            may_repeat: false,
+            step: RestartStep::default(),
+        }
     }
 }
 
@@ -85,7 +95,9 @@ pub(super) async fn run(command: cli::Batch) -> Result<(), VerbError> {
         cli::Batch::RetryStuck(batch) => for_instances(Action::of(Operation::BatchRetryStuck), batch).await,
         cli::Batch::Cancel(batch) => for_instances(Action::of(Operation::BatchCancel), batch).await,
         cli::Batch::Kill(batch) => for_instances(Action::of(Operation::BatchKill), batch).await,
-        cli::Batch::Restart(batch) => for_instances(Action::of(Operation::BatchRestart), batch).await,
+        cli::Batch::Restart { step, batch } => {
+            for_instances(Action { step, ..Action::of(Operation::BatchRestart) }, batch).await
+        }
         cli::Batch::Pause(batch) => for_instances(Action::of(Operation::BatchPause), batch).await,
         cli::Batch::Resume(batch) => for_instances(Action::of(Operation::BatchResume), batch).await,
         cli::Batch::Signal { signal, payload, batch } => {
@@ -236,7 +248,7 @@ async fn start<F: Serialize, I: Serialize>(
     options: BatchOptions,
     tenants: BTreeSet<TenantId>,
 ) -> Result<(), VerbError> {
-    let Action { operation, signal, payload, outcome, may_repeat } = action;
+    let Action { operation, signal, payload, outcome, may_repeat, step } = action;
     let BatchOptions { node, all, from_batch, all_tenants, reason, dry_run, per_second, detach, key } =
         options;
 
@@ -258,6 +270,8 @@ async fn start<F: Serialize, I: Serialize>(
         payload,
         outcome,
         may_repeat,
+        from: step.from,
+        despite: step.despite,
     };
     let key = key.unwrap_or_else(|| uuid::Uuid::now_v7().to_string());
     let nodes =

@@ -2,7 +2,7 @@
 //!
 //! Not here: verbs that replay, discard or change dead letters ([`redrive`](super::redrive)).
 
-use super::output::Table;
+use super::output::{Table, cell};
 use super::redrive::Client;
 use super::request::{RequestError, call, for_each, on_each_node, wherever_found};
 use super::response::NodeResponse;
@@ -14,6 +14,7 @@ use cloudlysis_backends::admin::messages::dead_letters::{
 use cloudlysis_backends::admin::messages::{Page, PageRequest};
 use cloudlysis_backends::admin::verbs::Operation;
 use cloudlysis_core::dead_letters::{BlockedKey, Cause, DeadLetter, Group};
+use cloudlysis_core::wire::token;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -245,7 +246,14 @@ fn key_row(kind: DlqNode, blocked: BlockedKey) -> String {
     let node = kind.as_str();
     let since = since.rfc3339();
     let cause = cause_text(&cause);
-    format!("{node:<10} {group} {messages:>8}  {since}  {key}\n{:11}{cause}", "")
+    format!("{node:<10} {group} {messages:>8}  {since}  {key}\n{:11}{}{cause}", "", written_id(&key))
+}
+
+/// The id at the end of a key as its user wrote it, if the key has escapes there.
+fn written_id(key: &str) -> String {
+    let escaped = key.rsplit([':', '.']).next().unwrap_or_default();
+    let id = token::unescape(escaped).filter(|id| *id != escaped);
+    id.map(|id| format!("id {}: ", cell(&id))).unwrap_or_default()
 }
 
 fn group_row(kind: DlqNode, group: Group) -> String {

@@ -55,6 +55,16 @@ async fn page(
     Ok(page.into_json())
 }
 
+/// The tenants of the latest events. It is empty if the caller may not list them.
+pub(super) async fn latest_tenants(node: &NodeArguments) -> std::collections::BTreeSet<TenantId> {
+    let options = [("limit", PAGE.to_string()), ("newest_first", true.to_string())];
+    let latest =
+        page(node, &EventsArguments { aggregate: None, id: None }, &options).await.unwrap_or_default();
+
+    let events = latest["events"].as_array().into_iter().flatten();
+    events.filter_map(|event| serde_json::from_value(event["tenant_id"].clone()).ok()).collect()
+}
+
 /// Prints at most `limit` messages that follow the sequence `after`, and says how to continue if there are more.
 async fn list(
     node: &NodeArguments,

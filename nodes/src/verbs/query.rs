@@ -3,8 +3,8 @@
 //! The fields of the rows are the columns of the table. They can change from page to page: then a new header is printed.
 
 use super::output::cell;
-use super::request::{Response, exchange};
-use super::{VerbError, export, print, progress};
+use super::request::{RequestError, Response, exchange};
+use super::{VerbError, event, export, print, progress};
 use crate::cli::{NodeArguments, QueryArguments, QueryFormat};
 use cloudlysis_core::CollectTree;
 use reqwest::Method;
@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 const PAGE_WITH_ALL: u32 = 1_000;
 /// How long the request for a further page is repeated.
 const REPEAT_WITHIN: Duration = Duration::from_secs(30);
+/// The most tenants that are searched for rows, after a query without a tenant has found none.
+const TENANTS_TRIED_MAX: usize = 20;
 /// The maximum width of a column. Longer values are printed completely, and move the next columns.
 const WIDTH_MAX: usize = 40;
 
@@ -44,14 +46,25 @@ fn parameters_of(arguments: &QueryArguments) -> BTreeMap<&'static str, String> {
 pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
     let parameters = parameters_of(&arguments);
     let QueryArguments { node, view, id, count, mut after, all, format, .. } = arguments;
+    let may_lack_tenant = node.tenant.is_none() && after.is_none() && !node.json;
 
     if let Some(id) = id {
-        return print_one_row(&node, &view, &id, &parameters).await;
+        let printed = print_one_row(&node, &view, &id, &parameters).await;
+        if may_lack_tenant
+            && matches!(printed, Err(VerbError::Request(RequestError::Refused { status: 404, .. })))
+        {
+            suggest_tenants(&node, &view).await;
+        }
+        return printed;
     }
 
     if format == Some(QueryFormat::Csv) {
         let query = parameters.into_iter().chain(after.map(|after| ("after", after))).collect_tree();
-        return export::run(&node, &view, &query).await;
+        export::run(&node, &view, &query).await?;
+        if may_lack_tenant {
+            suggest_tenants(&node, &view).await;
+        }
+        return Ok(());
     }
 
     // One page per round. Without `--all`, the first page that has rows is the last.
@@ -64,6 +77,9 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
         }
         if count {
             print_count(&page, node.json);
+            if may_lack_tenant && page["count"] == 0 {
+                suggest_tenants(&node, &view).await;
+            }
             return Ok(());
         }
 
@@ -78,7 +94,13 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
         if let Some(count) = page["group_count"].as_u64().filter(|count| *count > rows.len() as u64) {
             progress(&format!("these are {} of {count} groups", rows.len()));
         }
-        let Some(next) = page["next"].as_str() else { return Ok(()) };
+        let Some(next) = page["next"].as_str() else {
+            // A total has a row even if the view has none.
+            if may_lack_tenant && (rows.is_empty() || page.get("group_count").is_some()) {
+                suggest_tenants(&node, &view).await;
+            }
+            return Ok(());
+        };
         // A long search can end a page before it has found a row.
         if !all && !rows.is_empty() {
             progress(&format!("there are more rows: use --after {} or --all", cell(next)));
@@ -86,6 +108,35 @@ pub(super) async fn run(arguments: QueryArguments) -> Result<(), VerbError> {
         }
         after = Some(next.to_owned());
     }
+}
+
+/// Names tenants with rows in a view, if the default tenant has none.
+///
+/// No node has a list of all tenants, so those of the latest events are tried. Each request has the rights of the caller.
+async fn suggest_tenants(node: &NodeArguments, view: &str) {
+    let has_rows = async |node: &NodeArguments| {
+        let page =
+            exchange(node, Method::GET, &["v1", "query", view], |request| request.query(&[("limit", 1)]))
+                .await
+                .ok()?;
+        Some(!page.body["rows"].as_array()?.is_empty())
+    };
+    if has_rows(node).await != Some(false) {
+        return;
+    }
+
+    let mut with_rows = Vec::new();
+    for tenant in event::latest_tenants(node).await.iter().take(TENANTS_TRIED_MAX) {
+        if has_rows(&node.of_tenant(tenant.in_requests())).await == Some(true) {
+            with_rows.push(tenant.token());
+        }
+    }
+
+    let advice = match &with_rows[..] {
+        [] => "if your commands had a tenant, add --tenant".to_owned(),
+        tenants => format!("choose another with --tenant, such as {}", tenants.join(", ")),
+    };
+    progress(&format!("the default tenant has no rows in this view; {advice}"));
 }
 
 pub(super) fn warn_of_incomplete_view() {

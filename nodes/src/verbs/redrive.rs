@@ -20,11 +20,14 @@ use std::path::Path;
 use std::time::Duration;
 
 const MIGRATION_HINT: &str = ". A running instance keeps its old definition unless you add --migrate";
+const RETURNED_HINT: &str = ". Correct its receiver, or change the message with `dlq edit`";
 
 /// How often the verb requests the state of a selection.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 /// The progress is printed after so many requests.
 const PROGRESS_EVERY: u32 = 10;
+/// After its end, the verb waits so many requests for the results of messages that were sent again.
+const RESULT_POLLS_MAX: u32 = 150;
 
 /// Sends requests to the runner or the projection at an address.
 pub(super) struct Client<'n> {
@@ -144,6 +147,7 @@ impl<'n> Client<'n> {
         };
 
         let mut failed = 0;
+        let mut has_returned = false;
         for (index, id) in ids.iter().enumerate() {
             let started = match self.change_selection(operation, id, &options).await {
                 Ok(selection) => selection,
@@ -162,13 +166,18 @@ impl<'n> Client<'n> {
             let selection = if detach { started } else { self.wait_for_end(id, started).await? };
             selection.print(self.node, line)?;
             failed += selection.read()?.selection.failed;
+            has_returned |= selection.read()?.selection.returned > 0;
         }
         if failed == 0 {
             return Ok(());
         }
 
         let may_need_migration = self.kind == DlqNode::Runner && !options.migrate;
-        let hint = if may_need_migration { MIGRATION_HINT } else { "" };
+        let hint = match (has_returned, may_need_migration) {
+            (true, _) => RETURNED_HINT,
+            (false, true) => MIGRATION_HINT,
+            (false, false) => "",
+        };
         Err(VerbError::FailedAgain { keys: failed, hint })
     }
 
@@ -211,7 +220,7 @@ impl<'n> Client<'n> {
         Ok(())
     }
 
-    /// Waits until a selection has ended, and returns its last state.
+    /// Waits until a selection has ended and its messages have their results, and returns its last state.
     async fn wait_for_end(
         &self,
         id: &str,
@@ -226,6 +235,16 @@ impl<'n> Client<'n> {
                 progress(&line(selection.read()?));
             }
         }
+
+        // A receiver that is away can take a day.
+        for _ in 0..RESULT_POLLS_MAX {
+            if selection.read()?.selection.in_flight == 0 {
+                return Ok(selection);
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+            selection = self.show_selection(id).await?;
+        }
+        progress("some messages were sent again, and have no result yet: `dlq selections` shows it later");
         Ok(selection)
     }
 }
@@ -269,6 +288,8 @@ fn line(NamedSelection { id, selection }: NamedSelection) -> String {
         ("failed", selection.failed),
         ("given_back", selection.given_back),
         ("applied", selection.applied),
+        ("in_flight", selection.in_flight),
+        ("returned", selection.returned),
         ("superseded", selection.superseded),
         ("discarded", selection.discarded),
     ];

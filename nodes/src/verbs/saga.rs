@@ -4,13 +4,13 @@ use super::request::{self, RequestError, call, call_with, with_idempotency_key};
 use super::response::NodeResponse;
 use super::saga_why::{print_still_open, print_why, state};
 use super::{VerbError, print, progress, saga_history, saga_list};
-use crate::cli::{NodeArguments, ReasonArgument, Saga, SagaInstance};
+use crate::cli::{NodeArguments, ReasonArgument, RestartStep, Saga, SagaInstance};
 use cloudlysis_backends::admin::messages::sagas::{
     ChangedInstance, InstancesQuery, OperationBody, ReplayBody, ReplayReport, RestartBody, RestartedInstance,
     ShownInstance, SignalBody, StoredSignal,
 };
 use cloudlysis_backends::admin::verbs::Operation;
-use cloudlysis_core::saga::ReplayCounts;
+use cloudlysis_core::saga::{Leftover, ReplayCounts};
 use serde_json::json;
 use std::num::NonZeroUsize;
 
@@ -54,8 +54,9 @@ pub(super) async fn run(command: Saga) -> Result<(), VerbError> {
             operate(&node, &instance, Operation::SagaRetry, Some(because.reason)).await
         }
         Saga::Export { node, saga, correlation } => saga_history::export(&node, saga, correlation).await,
-        Saga::Restart { node, instance, because: ReasonArgument { reason }, restarts, dry_run } => {
-            restart(&node, &instance, RestartBody { reason, restarts, dry_run }).await
+        Saga::Restart { node, instance, because: ReasonArgument { reason }, restarts, step, dry_run } => {
+            let RestartStep { from, despite } = step;
+            restart(&node, &instance, RestartBody { reason, restarts, dry_run, from, despite }).await
         }
         Saga::Replay {
             node,
@@ -145,6 +146,7 @@ async fn operate_with(
     };
     let released = match released {
         0 => String::new(),
+        count if operation == Operation::SagaKill => format!("; {count} waiting message(s) are dropped"),
         count => format!("; {count} waiting message(s) are applied"),
     };
     // `false`: this response does not say whether the instance is quarantined.
@@ -160,22 +162,38 @@ async fn operate_with(
 async fn restart(node: &NodeArguments, instance: &SagaInstance, body: RestartBody) -> Result<(), VerbError> {
     let restarted: NodeResponse<RestartedInstance> =
         call(node, Operation::SagaRestart, &arguments(instance), &body).await?;
-    restarted.print(node, |RestartedInstance { status, paused, changed, asks }| {
+    restarted.print(node, |RestartedInstance { status, paused, changed, asks, keeps, leftovers }| {
         let requests: Vec<&str> = asks.iter().map(|name| name.as_str()).collect();
         let requests = if requests.is_empty() { "nothing".to_owned() } else { requests.join(", ") };
         let name = format!("{} {}", instance.saga, instance.correlation);
         // `false`: this response does not say whether the instance is quarantined.
         let state = state(&status, paused, false);
 
-        if body.dry_run {
+        let summary = if body.dry_run {
             format!("{name} is {state}; a restart would first request {requests}")
         } else if changed {
             format!("{name} is {state} again and requests {requests}")
         } else {
-            format!("{name} is {state} (unchanged)")
-        }
+            return format!("{name} is {state} (unchanged)");
+        };
+
+        let mut lines = vec![summary];
+        lines.extend((!keeps.is_empty()).then(|| format!("it keeps {}", keeps.join(", "))));
+        lines.extend(leftover_lines("done twice or left out:", &leftovers, true));
+        lines.extend(leftover_lines("refused, unless you name these with --despite:", &leftovers, false));
+        lines.push("not checked: aggregates of which the instance has received no event".to_owned());
+        lines.join("\n")
     })?;
     Ok(())
+}
+
+/// A list of the leftovers that are accepted, or of the others. It is empty if there are none.
+fn leftover_lines(heading: &str, leftovers: &[Leftover], accepted: bool) -> Vec<String> {
+    let listed = leftovers.iter().filter(|leftover| leftover.accepted == accepted);
+    let Some(width) = listed.clone().map(|leftover| leftover.name.len()).max() else { return Vec::new() };
+
+    let rows = listed.map(|Leftover { name, detail, .. }| format!("  {name:width$}  {detail}"));
+    [heading.to_owned()].into_iter().chain(rows).collect()
 }
 
 /// Replays events with several requests. Each response contains the sequence at which the next request starts. After a

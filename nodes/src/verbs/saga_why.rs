@@ -228,7 +228,13 @@ pub(super) fn details(
     since: Option<Wall>,
     next_attempt_at: Option<Wall>,
 ) -> Vec<String> {
-    let label = if cause == WaitCause::Recovery { "if resumed" } else { "last error" };
+    let label = if cause == WaitCause::Recovery {
+        "if resumed"
+    } else if cause == WaitCause::Throttled {
+        "reason"
+    } else {
+        "last error"
+    };
     let error = error.map(|error| format!("{label}: {}", error.replace(['\r', '\n'], " ")));
     let since = since.map(|at| format!("since: {}", at.rfc3339()));
     let next_attempt = next_attempt_at.map(|at| format!("next attempt: {}", at.rfc3339()));

@@ -253,7 +253,13 @@ async fn a_saga_is_shown_paused_and_cancelled(node: &Node, operator: &mut Admin)
         reason: "moved in again".to_owned(),
         restarts: Some(0),
         dry_run,
+        ..Default::default()
     };
+    let from = |step: &str| wire::RestartSagaRequest { from: Some(step.to_owned()), ..restart(true) };
+    for (step, code) in [("unknown", Code::FailedPrecondition), ("think:0", Code::InvalidArgument)] {
+        assert_eq!(refusal(operator.restart_saga(from(step)).await).0, code, "{step}");
+    }
+
     let dry_run_result = operator.restart_saga(restart(true)).await.expect("said").into_inner();
     assert_eq!(
         (dry_run_result.status.as_str(), dry_run_result.changed, dry_run_result.asks.is_empty()),

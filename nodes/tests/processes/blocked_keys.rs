@@ -165,7 +165,7 @@ async fn an_operator_releases_the_messages(world: &World, node: &Node) {
     assert_eq!(
         instance["cause"]["detail"],
         "saga checkout: expression failed: there is no field `card`; test for it with `has(x.card)` \
-         (sagas/checkout.yaml:18: `event.payload.card`)"
+         (sagas/checkout.yaml:16: `event.payload.card`)"
     );
     let instance = instance["key"].as_str().expect("a key");
     let (_, messages) = dlq(world, node, &["show", instance]).await;

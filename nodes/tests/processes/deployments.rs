@@ -320,7 +320,11 @@ pub(crate) async fn a_takeover_keeps_the_manifests_that_have_replaced_its_folder
 
     std::fs::copy(edition(1).path().join("sagas/since.yaml"), folder.join("sagas/since.yaml"))
         .expect("copied");
+    // On a slow machine, the standby could take over during the reload.
+    standby.signal(Signal::STOP);
     says(&world, &owner, &["node", "reload"], 0, "since_1 added").await;
+    standby.signal(Signal::CONT);
+
     ship(&fleet.gateway, "acme", "o-2").await;
     owner.kill();
     ship(&fleet.gateway, "acme", "o-3").await;

@@ -11,7 +11,9 @@ use cloudlysis_io_nats::store::{HeedStore, MapSize};
 use cloudlysis_io_sim::search::rows_with;
 use cloudlysis_testkit::eventually;
 use cloudlysis_testkit::shop::{Command, Shop};
+use futures_util::StreamExt;
 use serde_json::{Value, json};
+use std::future::ready;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use tokio::sync::watch;
@@ -228,6 +230,32 @@ pub(crate) async fn the_deletion_waits_for_a_stopped_view_and_reaches_every_cach
     let typo = ["erase", "customer", "ana", "--reason", "request 19", "--yes"];
     assert_eq!(second.run_for_acme(&world, "aggregate", &typo).await.0, Some(3));
     assert_eq!(second.run_for_acme(&world, "aggregate", &typo[..5]).await.0, Some(2), "it needs --yes");
+}
+
+/// For a search, `nats-server` may read gigabytes while it stores no message.
+pub(crate) async fn a_deletion_does_not_search_the_stream(world: World) {
+    let node = world.dev_of(Path::new(APP), "data").await;
+    node.shop().accepted(&register("anna", ADDRESS)).await;
+    for name in ["close", "reopen", "close"] {
+        node.shop().accepted(&Command::new("acme", "customer", "anna", name)).await;
+    }
+
+    let broker = world.broker().await;
+    let read_at = async |seq| broker.message("AGGREGATE_EVENTS", MessageSelector::At(seq)).await;
+    let requests = broker.listen::<Value>("$JS.API.STREAM.MSG.GET.AGGREGATE_EVENTS".to_owned()).await;
+    let ApiResponse::Ok(Some(first)) = read_at(1).await else { panic!("the first event is missing") };
+
+    let (code, result) = erase(&world, &node, &[]).await;
+    assert_eq!(code, Some(0), "{result}");
+    assert!(matches!(read_at(1).await, ApiResponse::Ok(None)));
+
+    // This request marks the end.
+    read_at(1_000).await;
+    let requests = requests.expect("subscribed").take_while(|request| ready(request["seq"] != 1_000));
+    let is_search =
+        |request: &Value| request["next_by_subj"] == first.subject && request["seq"].as_u64() <= Some(4);
+    let searches: Vec<Value> = requests.filter(|request| ready(is_search(request))).collect().await;
+    assert!(searches.is_empty(), "{searches:?}");
 }
 
 /// A node can delete and create its consumer at a binding. Here a deletion is drafted just in between.

@@ -48,7 +48,7 @@ async fn ask(gateway: &Shop, step: &str, tenant: &str, body: &Value) -> Response
     .await
 }
 
-async fn take(gateway: &Shop, tenant: &str) -> Value {
+pub(crate) async fn take(gateway: &Shop, tenant: &str) -> Value {
     let response = ask(gateway, "take", tenant, &json!({ "worker": "w-1", "wait_ms": 5_000 })).await;
     assert_eq!(response.status, 200, "{response:?}");
     response.body
@@ -60,7 +60,7 @@ async fn report(gateway: &Shop, step: &str, job: &Value, mut body: Value) -> Res
     ask(gateway, step, job["tenant_id"].as_str().expect("a tenant"), &body).await
 }
 
-async fn complete(gateway: &Shop, job: &Value) -> Response {
+pub(crate) async fn complete(gateway: &Shop, job: &Value) -> Response {
     report(gateway, "complete", job, json!({ "result": { "pages": 2 } })).await
 }
 
@@ -110,6 +110,52 @@ pub(crate) async fn each_job_goes_to_one_of_the_waiting_workers(world: World) {
         let response =
             shop.post_as("acme", &format!("/v1/jobs/{path}"), body.into()).await.expect("a response");
         assert_eq!(response.problem(), code, "{path} {body}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slots_and_head_starts_survive_a_kill_and_a_large_result_frees_its_slot() {
+    let world = World::without_broker();
+    let effect = "
+effect: render
+worker:
+  heartbeat: 1h
+  at_once: 1
+  head_start: \"= command.payload.order == 'urgent' ? duration('1h') : duration('0s')\"
+limits: { per_minute: 600 }
+";
+    let mut node = world.dev_of(application(&world, effect).as_ref(), "data").await;
+    node.keep_address();
+    let shop = node.shop();
+
+    shop.accepted(&Command::place("acme", "o-1")).await;
+    let first = take(&shop, "acme").await;
+    for order in ["o-2", "o-3", "urgent"] {
+        shop.accepted(&Command::place("acme", order)).await;
+    }
+    eventually("the jobs wait for a slot", async || {
+        let waiting = shop.metric("cloudlysis_jobs_waiting_for_slot").await?;
+        if waiting >= 3.0 { Ok(()) } else { Err(waiting.to_string()) }
+    })
+    .await;
+
+    let (_, why) = node.run_for_acme(&world, "saga", &["why", "paper", "o-2"]).await;
+    assert!(why.contains("waits for a slot") && why.contains(first["id"].as_str().expect("an id")), "{why}");
+
+    node.kill();
+    node.restart().await;
+    node.ready().await;
+
+    // The body is too large to be read, and the gateway finds the job in its beginning.
+    let large = report(&shop, "complete", &first, json!({ "result": "x".repeat(280_000) })).await;
+    assert_eq!((large.status, large.problem()), (413, "payload_too_large"));
+    let state = instance_becomes(&shop, "acme", "o-1", "compensated").await;
+    assert_eq!(state["failure"]["error"], "result_too_large");
+
+    for order in ["urgent", "o-2", "o-3"] {
+        let job = take(&shop, "acme").await;
+        assert_eq!(job["payload"]["order"], order);
+        complete(&shop, &job).await;
     }
 }
 

@@ -39,6 +39,7 @@
 //! | [`hashed_views`] | projection nodes that divide the tenants by hash |
 //! | [`signals`] | signals of clients at the gateway |
 //! | [`jobs`] | workers at the gateway |
+//! | [`restart_from_step`] | `saga restart --from`, and the same in a batch |
 //! | [`client_verbs`] | `command`, `query` and `event` on the command line |
 //! | [`import_export`] | `command --from`, and views as CSV |
 //! | `clients` | async-nats on the broker of a running shop; needs the feature `jetstream-client` |
@@ -123,6 +124,7 @@ mod preconditions;
 mod real_apis;
 mod recovery;
 mod reload;
+mod restart_from_step;
 mod restarts;
 mod restored_streams;
 mod rolling;

@@ -30,7 +30,7 @@ async fn every_error_names_its_file_line_and_field() {
         // A cycle of variables.
         (
             "aggregates/stock.yaml",
-            24,
+            32,
             "      mine: state.reserved",
             "      mine: theirs\n      theirs: mine\n      others: state.reserved",
             "cycle: mine → theirs → mine",
@@ -44,7 +44,7 @@ async fn every_error_names_its_file_line_and_field() {
             "the expression cannot be parsed",
         ),
         // A reference to an aggregate that does not exist.
-        ("sagas/checkout.yaml", 22, "aggregate: stock", "aggregate: stok", "unknown aggregate `stok`"),
+        ("sagas/checkout.yaml", 20, "stock.reserve", "stok.reserve", "unknown aggregate `stok`"),
     ] {
         let app = shop_with(file, from, to);
         let (code, process) = validate(&app, &[]).await;

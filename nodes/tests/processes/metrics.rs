@@ -6,11 +6,13 @@ use cloudlysis_testkit::shop::Command;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Metrics that only schedules, webhooks, jobs, backups, mirrors, separate nodes and journals in streams have.
-const NOT_IN_THIS_TEST: [&str; 18] = [
+const NOT_IN_THIS_TEST: [&str; 20] = [
     "cloudlysis_backup_age_seconds",
     "cloudlysis_backup_interval_seconds",
     "cloudlysis_gateway_webhooks_total",
     "cloudlysis_jobs_queued",
+    "cloudlysis_jobs_waiting_for_slot",
+    "cloudlysis_jobs_waiting_for_rate",
     "cloudlysis_journal_append_duration_seconds",
     "cloudlysis_journal_lag_messages",
     "cloudlysis_journal_owner",

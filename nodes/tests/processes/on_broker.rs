@@ -146,6 +146,7 @@ tests_with_broker!(
     erased_aggregates::what_another_producer_publishes_after_an_erasure_is_ignored_and_deleted,
     erased_aggregates::the_events_before_an_erasure_are_deleted_while_another_producer_goes_on,
     erased_aggregates::the_deletion_waits_for_a_stopped_view_and_reaches_every_cache,
+    erased_aggregates::a_deletion_does_not_search_the_stream,
     erased_aggregates::the_deletion_waits_for_a_view_that_replaces_its_consumer,
     erased_aggregates::an_aggregate_node_leaves_the_plan_of_a_tenant_alone_and_a_failing_view_is_named,
     erased_summaries::all_replicas_agree_after_an_erasure,

@@ -141,7 +141,8 @@ async fn a_history_survives_a_kill_and_is_compared_with_changed_manifests() {
     let from = ["simulate", SHOP, "--from", text(&file)];
     assert_eq!(run(0, &from).await.0, "2 instances compared: the sagas decide as recorded\n");
     run(0, &[&from[..], &["--faults", "contract", "--seeds", "20"]].concat()).await;
-    let changed = shop_with("sagas/checkout.yaml", "name: release, payload", "name: sell, payload");
+    let changed =
+        shop_with("sagas/checkout.yaml", "command: stock.release", "name: release, command: stock.sell");
     let (out, log) = run(1, &[&from[..], &["--against", text(changed.path())]].concat()).await;
     insta::assert_snapshot!("against", out + &log);
     run(1, &["simulate", SHOP, "--seeds", "10", "--against", text(changed.path())]).await;

@@ -72,6 +72,8 @@ pub enum Change {
     OtherId,
     /// The unique label of an item is computed in another way, so it must be claimed again.
     OtherLabel,
+    /// The jobs of a key get two slots instead of one, or the other way round.
+    OtherSlots,
     /// With `renamed_from`.
     RenameBilled,
     RenameBilling,
@@ -105,6 +107,10 @@ impl Change {
     pub fn draw(shape: &Shape, rng: &mut Rng) -> Self {
         if shape.has(Feature::UniqueValues) && shape.rng_of("labels").one_in(8) && rng.one_in(2) {
             return Self::OtherLabel;
+        }
+        let has_slots = shape.has(Feature::Jobs) && shape.has(Feature::JobLimits);
+        if has_slots && shape.rng_of("slots").one_in(3) && rng.one_in(2) {
+            return Self::OtherSlots;
         }
         if shape.rng_of("small changes").one_in(8) && rng.one_in(2) {
             return if shape.has(Feature::Erasures) && rng.one_in(2) {
@@ -165,7 +171,12 @@ impl Change {
                 first != Carrier::Event
                     && (how != Conversion::Rename || !(first..=last).contains(&Carrier::JobResult))
             }
-            Self::Surcharge | Self::Note | Self::MoveService | Self::OtherLabel | Self::Edition => true,
+            Self::Surcharge
+            | Self::Note
+            | Self::MoveService
+            | Self::OtherLabel
+            | Self::OtherSlots
+            | Self::Edition => true,
             Self::OtherId
             | Self::RenameBilled
             | Self::RenameBilling
@@ -204,6 +215,7 @@ impl fmt::Display for Change {
             Self::MoveService => f.write_str("gives the effect of the charge another URL"),
             Self::OtherId => f.write_str("gives the saga `by_reply` another `correlate`"),
             Self::OtherLabel => f.write_str("computes the unique label in another way"),
+            Self::OtherSlots => f.write_str("gives the jobs of a key another number of slots"),
             Self::RenameBilled => f.write_str("renames the start event, with `renamed_from`"),
             Self::RenameBilling => f.write_str("renames the saga of the bills"),
             Self::Edition => f.write_str("writes another edition into states and rows"),
@@ -250,6 +262,7 @@ impl Version {
             | Change::RenameInState(_)
             | Change::OtherId
             | Change::OtherLabel
+            | Change::OtherSlots
             | Change::AutoMigrate => next.edits.push(change),
         }
         next
@@ -321,6 +334,8 @@ impl Version {
                 }
             } else if *edit == Change::OtherLabel {
                 files.iter_mut().filter(|file| file.path == "aggregates/item.yaml").for_each(extend_label);
+            } else if *edit == Change::OtherSlots {
+                files.iter_mut().for_each(change_slots);
             } else if *edit == Change::AutoMigrate {
                 sagas_without_migration(&mut files)
                     .for_each(|saga| saga.text.push_str("auto_migrate: true\n"));
@@ -350,6 +365,12 @@ fn sagas_without_migration(files: &mut [SourceFile]) -> impl Iterator<Item = &mu
 fn extend_label(item: &mut SourceFile) {
     let extended = "unique: { label: \"state.label == null ? null : state.label + '!'\" }\n";
     item.text = item.text.replace("+ '!", "+ '!!").replace(manifests::UNIQUE_LABEL, extended);
+}
+
+fn change_slots(file: &mut SourceFile) {
+    let [one, two] = ["at_once: 1\n", "at_once: 2\n"];
+    file.text =
+        if file.text.contains(one) { file.text.replace(one, two) } else { file.text.replace(two, one) };
 }
 
 fn rename(files: &mut [SourceFile], name: &str, except: Option<usize>) {

@@ -43,6 +43,11 @@ pub(crate) const RACING_SAGAS: [&str; 4] = ["dues", "trial", "locker", "permit"]
 /// The saga that `erased` starts, and its descendants. Their instances have the id of the item.
 pub(crate) const REMOVALS: [&str; 3] = ["removal", "removal_part", "removal_step"];
 
+/// The saga that operators restart from its steps.
+pub(crate) const RETAKE: &str = "retake";
+/// The response to a call loses its body if the `order` of the call ends with this text.
+pub(crate) const LOSES_BODY: &str = "/retake/lost";
+
 const APP: &str = "app: generated\negress: ['127.0.0.1:7070', 'healthy.example:80', 'broken.example:80']\n";
 
 /// Without it, the payloads that start sagas have no type.
@@ -133,10 +138,15 @@ pub fn files(shape: &Shape, edition: u8) -> Vec<SourceFile> {
         view("sums", "\"'all'\"", 1, false),
     ];
 
+    let job = if shape.has(Feature::JobLimits) {
+        fixed!("effects/limited_job.yaml")
+    } else {
+        fixed!("effects/job.yaml")
+    };
     let optional = [
         (Feature::Effects, effect(shape, "call", "payments/charges", "at_least_once")),
         (Feature::SingleCalls, effect(shape, "single_call", "mail/receipts", "at_most_once")),
-        (Feature::Jobs, fixed!("effects/job.yaml")),
+        (Feature::Jobs, job),
         (Feature::Webhooks, fixed!("webhooks/notice.yaml")),
         (Feature::Schedules, fixed!("schedules/rounds.yaml")),
     ];
@@ -149,6 +159,9 @@ pub fn files(shape: &Shape, edition: u8) -> Vec<SourceFile> {
     if shape.has(Feature::Races) && shape.has(Feature::Effects) {
         files.extend([fixed!("sagas/dues.yaml"), fixed!("sagas/trial.yaml")]);
         files.extend([fixed!("sagas/locker.yaml"), fixed!("sagas/permit.yaml")]);
+    }
+    if shape.has(Feature::Restarts) && shape.has(Feature::Effects) {
+        files.push(fixed!("sagas/retake.yaml"));
     }
     if shape.has(Feature::Erasures) {
         files.extend(paths_of_addresses(shape));

@@ -95,6 +95,10 @@ cloudlysis_machine::named_enum! {
         GracePeriods = "grace-periods",
         /// With `Erasures`: `erased` starts a saga, whose descendants outlast it.
         Removals = "removals",
+        /// With `Jobs`: slots, head starts and a rate.
+        JobLimits = "job-limits",
+        /// With `Effects`: a fixed saga that operators restart from its steps. Some responses to it lose their body.
+        Restarts = "restarts",
     }
 }
 

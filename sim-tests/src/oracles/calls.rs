@@ -190,7 +190,7 @@ impl Calls {
         let at_once = started.until_ns.len() as u64;
         let in_a_second = started.at_ns.len() as u64;
         let too_many = limits.each.in_flight_max.is_some_and(|most| at_once > most);
-        let too_often = limits.each.rate.is_some_and(|rate| in_a_second >= rate.per_second + rate.burst);
+        let too_often = limits.each.rate.is_some_and(|rate| in_a_second >= rate.count + rate.burst);
         if !(too_many || too_often) {
             return Ok(());
         }

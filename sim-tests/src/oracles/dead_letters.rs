@@ -17,7 +17,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The fields of a selection that count removed messages.
-const REMOVED: [&str; 3] = ["applied", "superseded", "discarded"];
+const REMOVED: [&str; 5] = ["applied", "in_flight", "returned", "superseded", "discarded"];
 /// The fields of a selection that count finished keys.
 const FINISHED: [&str; 3] = ["released", "failed", "given_back"];
 
@@ -107,7 +107,10 @@ fn has_only_released(changes: &[Change]) -> bool {
             number(&read(change.after.as_ref()), field) > number(&read(change.before.as_ref()), field)
         })
     };
-    has_grown("released") && !has_grown("failed") && !has_grown("given_back")
+    // The key of a lane counts as released first, and as failed if its messages return.
+    (has_grown("released") || has_grown("returned"))
+        && (has_grown("returned") || !has_grown("failed"))
+        && !has_grown("given_back")
 }
 
 /// How many dead letters of a key have moved behind new ones. Their rows stay the same.

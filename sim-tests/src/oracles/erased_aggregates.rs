@@ -25,17 +25,20 @@ use cloudlysis_core::saga::{Instance, Status, keys};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::keys::compose;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Halt, ReadTxn, Table};
+use cloudlysis_core::{Halt, ReadTxn, Table, Wall};
 use cloudlysis_io_sim::search::rows_with;
 use cloudlysis_io_sim::store::Change;
 
 /// The aggregates that clients erase, with their addresses.
 #[derive(Clone, Debug)]
-pub(super) struct Marked(Vec<(AggregateKey, String)>);
+pub(super) struct Marked {
+    items: Vec<(AggregateKey, String)>,
+    retention_ms: u64,
+}
 
 impl Marked {
     pub(super) fn of(plan: &WorldPlan) -> Self {
-        Self(forgotten_items(plan).collect())
+        Self { items: forgotten_items(plan).collect(), retention_ms: plan.retention_ms }
     }
 
     pub(super) fn on_changes(
@@ -46,8 +49,8 @@ impl Marked {
         findings: &mut Findings,
     ) -> Result<(), Violation> {
         if turn.node == NodeId::Runner && changes.iter().any(is_about_removal) {
-            let mut staying = self.0.iter().filter(|(key, _)| !logs.departed.contains(&key.tenant));
-            staying.try_for_each(|(key, _)| check_removals(&turn.rows, key))?;
+            let mut staying = self.items.iter().filter(|(key, _)| !logs.departed.contains(&key.tenant));
+            staying.try_for_each(|(key, _)| check_removals(&turn.rows, key, self.retention_ms))?;
         }
 
         let has_progressed =
@@ -57,7 +60,7 @@ impl Marked {
         }
 
         // The rows of a tenant that has left are removed table by table.
-        for (key, email) in self.0.iter().filter(|(key, _)| !logs.departed.contains(&key.tenant)) {
+        for (key, email) in self.items.iter().filter(|(key, _)| !logs.departed.contains(&key.tenant)) {
             if is_reported_clean(&turn.rows, key).map_err(|halt| unreadable(&halt))?
                 && let Some(row) = row_with(&turn.rows, email).map_err(|halt| unreadable(&halt))?
             {
@@ -81,11 +84,11 @@ fn is_about_removal(change: &Change) -> bool {
     change.table == Table::Erasure || (change.table == Table::Saga && is_removal())
 }
 
-/// Checks INV-ERS-4. The first saga must have completed, and the others may have ended in any way.
-fn check_removals(runner: &dyn ReadTxn, erased: &AggregateKey) -> Result<(), Violation> {
-    if !is_reported_clean(runner, erased).map_err(|halt| unreadable(&halt))? {
+/// Checks INV-ERS-4. The first saga must have completed, or its retention must have ended. The others may have ended in any way.
+fn check_removals(runner: &dyn ReadTxn, erased: &AggregateKey, retention_ms: u64) -> Result<(), Violation> {
+    let Some(clean_at) = reported_clean_at(runner, erased).map_err(|halt| unreadable(&halt))? else {
         return Ok(());
-    }
+    };
 
     for saga in REMOVALS {
         let key = keys::saga(&erased.tenant, &saga.parse().expect("a name"), &erased.id);
@@ -93,8 +96,12 @@ fn check_removals(runner: &dyn ReadTxn, erased: &AggregateKey) -> Result<(), Vio
             continue;
         };
 
-        let may_end_so =
-            instance.status == Status::Completed || (instance.status.is_final() && saga != REMOVALS[0]);
+        // Its row is removed in a later step.
+        let has_expired =
+            instance.ended_at.is_some_and(|ended_at| clean_at.ms_since(ended_at) >= retention_ms);
+        let may_end_so = instance.status == Status::Completed
+            || has_expired
+            || (instance.status.is_final() && saga != REMOVALS[0]);
         if !may_end_so || instance.has_work_in_flight() {
             let detail = format!("{} is reported as clean beside {instance:?}", key.escape_ascii());
             return Err(Violation::new(invariants::ERS_4, detail));
@@ -112,8 +119,12 @@ fn forgotten_items(plan: &WorldPlan) -> impl Iterator<Item = (AggregateKey, Stri
 }
 
 fn is_reported_clean(runner: &dyn ReadTxn, key: &AggregateKey) -> Result<bool, Halt> {
+    Ok(reported_clean_at(runner, key)?.is_some())
+}
+
+fn reported_clean_at(runner: &dyn ReadTxn, key: &AggregateKey) -> Result<Option<Wall>, Halt> {
     let left = remains(runner, &key.tenant, &(key.kind.clone(), key.id.clone()), 1)?;
-    Ok(left.changed_at.is_some() && left.is_empty())
+    Ok(left.changed_at.filter(|_| left.is_empty()))
 }
 
 /// Whether this row is a response that a recovery keeps, because a dead letter may still need it.

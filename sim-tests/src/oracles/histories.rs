@@ -13,7 +13,7 @@ use super::logs::Logs;
 use super::rows::unreadable;
 use super::{End, Violation};
 use crate::app::Editions;
-use crate::generated::manifests::{CORRECTED_LEVEL, TOTALS};
+use crate::generated::manifests::{CORRECTED_LEVEL, RETAKE, TOTALS};
 use crate::generated::payments::is_of_bills;
 use cloudlysis_core::aggregate::AggregateKey;
 use cloudlysis_core::effect::{self, LedgerRow};
@@ -53,7 +53,7 @@ type Stored = (AggregateKey, u64);
 pub(super) struct Histories {
     /// By tenant and target, as JSON.
     demands: BTreeMap<(TenantId, String), Demand>,
-    /// The work that has been in the outbox. The replay of a dead letter puts it there again, and is no new request.
+    /// The work that has been in the outbox or in its dead letters. A replay puts it into the outbox, and is no new request.
     queued: BTreeSet<CommandId>,
     /// By row of an instance: the events that it knows.
     known: BTreeMap<Vec<u8>, Vec<Stored>>,
@@ -93,11 +93,9 @@ fn undecided_work(change: &Change, rows: &dyn ReadTxn) -> Option<(TenantId, Saga
         return Some((tenant, call.saga?, Target::Effect { name: row.effect, payload: call.payload }));
     }
 
-    let entry: outbox::Entry = if change.table == Table::Outbox {
+    let entry: outbox::Entry = if let Some(entry) = queued_entry(change) {
         // A new run may have made the other entries, and its history has those.
-        let is_unknown =
-            |entry: &outbox::Entry| entry.origin.work().is_some_and(|work| !has_step(rows, work));
-        Row::decode(row).ok().map(|row| row.entry).filter(is_unknown)?
+        Some(entry).filter(|entry| entry.origin.work().is_some_and(|work| !has_step(rows, work)))?
     } else {
         let is_hold = change.table == Table::SagaDone && change.key.starts_with(b"hold:");
         let hold: Value = is_hold.then(|| serde_json::from_slice(row).ok())??;
@@ -114,10 +112,20 @@ fn undecided_work(change: &Change, rows: &dyn ReadTxn) -> Option<(TenantId, Saga
     Some((work.tenant.clone(), work.saga.clone(), target))
 }
 
-/// The id of the work that a change adds to the outbox.
+/// The entry that a change adds to the outbox or to its dead letters. Behind a dead letter, an entry becomes one at once.
+fn queued_entry(change: &Change) -> Option<outbox::Entry> {
+    let row = change.after.as_ref().filter(|_| change.before.is_none())?;
+    if change.table == Table::Outbox {
+        return Some(Row::decode(row).ok()?.entry);
+    }
+
+    let is_dead_letter = change.table == Table::DeadLetter && change.key.starts_with(b"deadletter:outbox:");
+    let body = row.splitn(2, |byte| *byte == b'\n').nth(1).filter(|_| is_dead_letter)?;
+    serde_json::from_slice(body).ok()
+}
+
 fn queued_work(change: &Change) -> Option<CommandId> {
-    let row = change.after.as_ref().filter(|_| change.table == Table::Outbox && change.before.is_none())?;
-    Some(Row::decode(row).ok()?.entry.origin.work()?.work_id.clone())
+    Some(queued_entry(change)?.origin.work()?.work_id.clone())
 }
 
 fn has_step(rows: &dyn ReadTxn, work: &outbox::WorkRef) -> bool {
@@ -129,6 +137,14 @@ fn has_step(rows: &dyn ReadTxn, work: &outbox::WorkRef) -> bool {
 /// The number of the run in the row of an instance.
 fn run_in(row: Option<&Vec<u8>>) -> u64 {
     row.and_then(|row| Instance::decode(row).ok()).map_or(1, |instance| instance.run())
+}
+
+/// Whether an operator has restarted a `retake` in this commit.
+pub(super) fn is_restarted(change: &Change) -> bool {
+    let restarts = |row: &Option<Vec<u8>>| Some(Instance::decode(row.as_ref()?).ok()?.restarts);
+    let is_retake = change.table == Table::Saga
+        && keys::parse_saga(&change.key).is_some_and(|(_, saga, _)| saga.as_str() == RETAKE);
+    is_retake && restarts(&change.before).is_some_and(|before| restarts(&change.after) > Some(before))
 }
 
 /// The step that has this command.
@@ -166,8 +182,11 @@ impl Histories {
             }
         }
 
-        for entry in entries(changes) {
-            let (instance, entry) = entry?;
+        let mut new_entries = entries(changes).collect::<Result<Vec<_>, _>>()?;
+        for restarted in changes.iter().filter(|change| is_restarted(change)) {
+            self.on_restart(&restarted.key, &mut new_entries);
+        }
+        for (instance, entry) in new_entries {
             self.on_entry(instance, &entry, logs)?;
         }
 
@@ -183,6 +202,22 @@ impl Histories {
             }
         }
         Ok(())
+    }
+
+    /// A restart writes the kept entries again, so they are not new. Then it applies one message again, and records itself.
+    fn on_restart(&mut self, instance: &[u8], entries: &mut Vec<(&[u8], Entry<'static>)>) {
+        let is_restart = |entry: &Entry<'_>| matches!(&entry.received, Received::Operator { verb, .. } if verb == "restart");
+        let first = entries.iter().position(|(key, _)| *key == instance);
+        let restart = entries.iter().rposition(|(key, entry)| *key == instance && is_restart(entry));
+        let Some((first, restart)) = first.zip(restart).filter(|(first, restart)| first < restart) else {
+            return;
+        };
+
+        entries.drain(first..restart - 1);
+        let tenant = keys::parse_saga(instance).map(|(tenant, ..)| tenant);
+        if let Some(event) = tenant.and_then(|tenant| entries[first].1.received.event_message(&tenant)) {
+            self.applied.remove(&(instance.to_vec(), event.route().subject().to_string(), event.version));
+        }
     }
 
     /// An entry of a new run can equal the one that it replaces, and then it is no change.

@@ -26,7 +26,7 @@
 //! | `histories` | everything that a runner sends, compared with the histories of its instances | see its table |
 //! | `operations` | everything that operators do to the instances of a generated application | INV-BATCH-1 to 4 |
 //! | `results` | the result of every finished run | INV-SAGA-21 |
-//! | `jobs` | every response to a worker, and every row of a job | INV-EFF-18, INV-EFF-19 |
+//! | `jobs` | every response to a worker, and every row of a job | INV-EFF-18 to INV-EFF-21 |
 //! | `receivers` | every call, and how long it has waited | INV-EFF-12 to 17 |
 //! | `recovery` | every command and call after the store of the runner was lost | INV-SAGA-17, 18, 20, 24, 25, INV-EFF-11 |
 //! | `erased_aggregates` | the rows after each erasure, and all rows and events at the end | INV-ERS-3, INV-SAGA-26 |
@@ -34,6 +34,7 @@
 //! | `money` | every bill of a generated application, at the service and in a view | INV-CONS-1 |
 //! | `deployments` | every plan, and the work that is blocked after it | INV-DEP-7 |
 //! | `for_rows` | the commands for the rows of a view | INV-SAGA-27 |
+//! | `restarts` | restarts from a step, and lost bodies | INV-SAGA-28, INV-SAGA-29, INV-EFF-23 |
 //! | `departed` | all rows of a runner that tenants have left | INV-ERS-1, INV-SPLIT-1 |
 //! | [`end`] | everything at the end | INV-CONS-1, INV-ONCE-1, INV-EFF-5, INV-SAGA-3, INV-AGG-2 |
 //!
@@ -75,6 +76,7 @@ pub mod recurring;
 pub mod removed_rows;
 mod requested;
 pub mod responses;
+mod restarts;
 mod results;
 pub mod rows;
 mod runs;
@@ -82,6 +84,9 @@ mod sagas;
 pub mod timers;
 mod upcast;
 pub mod views;
+mod violation;
+
+pub use violation::Violation;
 
 pub use divergence::{Acknowledged, CurrentLogs};
 pub use end::End;
@@ -96,7 +101,6 @@ use crate::generated::changes::Version;
 use crate::generated::payments::REVENUE;
 use crate::node_id::NodeId;
 use crate::plan::{Application, WorldPlan};
-use crate::trace::EventId;
 use calls::Calls;
 use cloudlysis_core::aggregate::{self, Reply};
 use cloudlysis_core::effect::job::{JobRequest, JobResponse};
@@ -109,10 +113,9 @@ use cloudlysis_core::saga::queries::WaitCause;
 use cloudlysis_core::wire::envelope::{Command, WorkflowEvent};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_core::wire::stream::PlatformStream;
-use cloudlysis_core::{Halt, Invariant, Outcome, ReadTxn, Table, Token};
+use cloudlysis_core::{Outcome, ReadTxn, Table, Token};
 use cloudlysis_io_sim::server::SimulatedServer;
 use cloudlysis_io_sim::store::{Change, Committed};
-use cloudlysis_nats_core::jetstream::registry as jetstream_registry;
 use erased_aggregates::{Marked, is_of_erased_item};
 use histories::Histories;
 use jobs::Leases;
@@ -128,57 +131,8 @@ use requested::Requested;
 use responses::Responses;
 use results::Results;
 use rows::Rows;
-use std::fmt;
 use timers::Timers;
 use views::Views;
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Violation {
-    pub invariant: Invariant,
-    /// The contradiction that was found.
-    pub detail: String,
-    /// The simulated time, in nanoseconds.
-    pub at_ns: u64,
-    pub event: EventId,
-}
-
-impl Violation {
-    /// A violation. The world adds the time and the event.
-    pub const fn new(invariant: Invariant, detail: String) -> Self {
-        Self { invariant, detail, at_ns: 0, event: 0 }
-    }
-
-    /// The violation for a machine that stopped.
-    pub fn of_halt(node: NodeId, halt: &Halt) -> Self {
-        let invariant = match halt {
-            Halt::Broken(broken) => broken.invariant,
-            // No machine may stop for these reasons, because no stream is replaced and no row is damaged.
-            Halt::Store(_) | Halt::Corrupt { .. } | Halt::Fenced(_) => invariants::LIVE_1,
-        };
-        Self::new(invariant, format!("{node} stopped: {halt}"))
-    }
-
-    /// The violation for a broker that stopped.
-    pub fn of_broker(halt: &Halt, at_ns: u64) -> Self {
-        let invariant = match halt {
-            Halt::Broken(broken) => broken.invariant,
-            Halt::Store(_) | Halt::Corrupt { .. } | Halt::Fenced(_) => jetstream_registry::invariants::BRK_1,
-        };
-        Self { at_ns, ..Self::new(invariant, format!("the broker stopped: {halt}")) }
-    }
-
-    /// Adds the time and the event.
-    pub fn at(self, at_ns: u64, event: EventId) -> Self {
-        Self { at_ns, event, ..self }
-    }
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { invariant, detail, .. } = self;
-        write!(f, "{} ({}): {detail}", invariant.id(), invariant.sentence())
-    }
-}
 
 /// A turn of a node that was committed.
 #[derive(Debug)]
@@ -231,7 +185,9 @@ pub struct Oracles {
     /// Only in generated worlds. In the others, operators edit commands, and schedules request effects.
     histories: Option<Histories>,
     for_rows: for_rows::ForRows,
+    restarts: restarts::Restarts,
     leases: Leases,
+    job_attempts: jobs::Attempts,
     in_doubt: in_doubt::Requests,
     pub(crate) operations: Operations,
     results: Results,
@@ -268,7 +224,9 @@ impl Oracles {
             receivers: Receivers::of(plan),
             histories: (plan.application == Application::Generated).then(Histories::default),
             for_rows: for_rows::ForRows::default(),
+            restarts: restarts::Restarts::default(),
             leases: Leases::default(),
+            job_attempts: jobs::Attempts::default(),
             in_doubt: in_doubt::Requests::default(),
             operations: Operations::of(plan),
             results: Results::of(plan),
@@ -314,6 +272,7 @@ impl Oracles {
             self.results.on_changes(turn, changes, &self.logs, &mut self.findings)?;
             self.marked.on_changes(turn, changes, &self.logs, &mut self.findings)?;
             jobs::on_changes(turn, changes)?;
+            self.job_attempts.on_changes(turn, changes)?;
             deployments::check_unfit_programs(turn, changes)?;
             self.receivers.on_changes(turn.now_ns, changes)?;
             // In the shop, operators replay old events.
@@ -488,6 +447,7 @@ impl Oracles {
         if self.for_rows.on_sent(command)? {
             return Ok(());
         }
+        self.restarts.on_sent(command, &self.logs)?;
         histories.on_sent(&command.tenant, &command.command_id, &histories::target_of(command))
     }
 

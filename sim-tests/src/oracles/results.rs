@@ -1,7 +1,9 @@
-//! Checks INV-SAGA-21: when a run has finished, whoever asks for the result of its first event always gets the same one.
+//! Checks INV-SAGA-21: when a run has finished, whoever asks for the result of its first event always gets the same one,
+//! until an operator restarts it.
 //! INV-DEP-6 says that of deployments.
 
 use super::erased_aggregates::is_of_erased;
+use super::histories::is_restarted;
 use super::logs::Logs;
 use super::sagas::start_of;
 use super::{Turn, Violation};
@@ -48,6 +50,9 @@ impl Results {
         for change in changes.iter().filter(|change| self.is_checked && change.table == Table::Saga) {
             if is_of_erased(change, logs) {
                 continue;
+            }
+            if is_restarted(change) {
+                self.finished.remove(&change.key);
             }
             for (seq, known) in self.finished.get(&change.key).into_iter().flatten() {
                 let Some(progress) = progress_of(turn, &change.key, *seq) else { continue };

@@ -4,12 +4,13 @@ use super::event::{CallFate, Event};
 use super::{MS, World};
 use crate::chance::Place;
 use crate::fault_kinds::FaultKind;
+use crate::generated::manifests::LOSES_BODY;
 use crate::oracles::Violation;
 use cloudlysis_core::effect::{self, NotSent, Responded};
 use cloudlysis_core::manifest::EffectRequest;
 use cloudlysis_core::runner::{Input, Runner};
 use cloudlysis_core::{Outcome, Token};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// The shortest and the longest delay of a request or its response.
 const CALL_NS: (u64, u64) = (MS, 300 * MS);
@@ -22,6 +23,14 @@ enum Sending {
         after_ns: u64,
         outcome: Outcome<Responded, NotSent>,
     },
+}
+
+fn loses_body(request: &EffectRequest) -> bool {
+    let EffectRequest::Http(http) = request else { return false };
+    http.body
+        .as_ref()
+        .and_then(|body| body["order"].as_str())
+        .is_some_and(|order| order.ends_with(LOSES_BODY))
 }
 
 impl World {
@@ -96,13 +105,17 @@ impl World {
         }
         if let CallFate::Unavailable { status, retry_after_ms } = fate {
             let body = json!({ "error": "simulated" });
-            let outcome = Outcome::Done(Responded { status, body, retry_after_ms });
+            let outcome = Outcome::Done(Responded { retry_after_ms, ..Responded::new(status, body) });
             self.after(response_delay, Event::CallReturned { life, token, outcome });
             return;
         }
 
         let takes_ms = if let CallFate::Slow { takes_ms } = fate { takes_ms } else { 0 };
-        let response = Outcome::Done(self.services.call(self.now_ns, takes_ms * MS, request, key));
+        let mut response = self.services.call(self.now_ns, takes_ms * MS, request, key);
+        if loses_body(request) {
+            response = Responded { body: Value::Null, body_lost: true, ..response };
+        }
+        let response = Outcome::Done(response);
 
         let mut returns =
             |after_ns, outcome| self.after(after_ns, Event::CallReturned { life, token, outcome });

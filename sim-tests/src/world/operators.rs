@@ -1,4 +1,4 @@
-//! Operators of sagas: at any time they pause, resume, cancel and kill instances, restart finished alarms, and replay
+//! Operators of sagas: at any time they pause, resume, cancel and kill instances, restart finished ones, and replay
 //! events. There is one request at a time for each instance. Other operators work on dead letters
 //! ([`dead_letter_operators`](super::dead_letter_operators)), schedules ([`schedule_operators`](super::schedule_operators))
 //! and effects ([`effect_operators`](super::effect_operators)). In some worlds they use
@@ -9,6 +9,7 @@
 
 use super::event::Event;
 use super::{MS, World};
+use crate::generated::manifests::RETAKE;
 use crate::node_id::NodeId;
 use crate::oracles::Violation;
 use crate::plan::Application;
@@ -16,9 +17,9 @@ use cloudlysis_core::batch::{Action, Target};
 use cloudlysis_core::dead_letters::{DeadLetterKey, DeadLetters};
 use cloudlysis_core::operator::{Reason, Refusal};
 use cloudlysis_core::registry::invariants;
-use cloudlysis_core::runner::operate::{Operation, OperationResult, Replay, Responded, Restart};
+use cloudlysis_core::runner::operate::{Operation, OperationResult, Replay, Responded, Restart, RestartFrom};
 use cloudlysis_core::runner::{Input, Runner};
-use cloudlysis_core::saga::{self, Instance, Verb, keys};
+use cloudlysis_core::saga::{self, FromStep, Instance, Verb, keys};
 use cloudlysis_core::store::COMPRESSED;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::id::TenantId;
@@ -36,6 +37,8 @@ pub(super) const IRREVERSIBLE: [&str; 4] = ["parcel", "ship", "sell", "credit"];
 
 /// The saga that may be restarted: repeating its steps does no harm.
 const ALARM: &str = "alarm";
+/// What operators accept when they restart a `retake`: everything except a second `pay`.
+const ACCEPTED_LEFTOVERS: [&str; 6] = ["compensation", "ask", "send", "deadline", "item", "item.opened"];
 /// The key under which a replay of events waits for its response.
 const REPLAY: &[u8] = b"replay";
 /// How often operators restart one instance.
@@ -174,14 +177,14 @@ impl World {
         }
     }
 
-    /// A finished alarm, and the message that started it, as it is in the log now.
+    /// A finished alarm with the message that started it, as it is in the log now, or a finished `retake` with one of its steps.
     fn draw_restart(&mut self) -> Option<(Vec<u8>, Restart)> {
         let mut finished = Vec::new();
         let rows = self.nodes.runner.store.committed();
         for (key, row) in rows.table(Table::Saga) {
-            if let (Some((tenant, saga, correlation)), Ok(instance)) =
-                (keys::parse_saga(key), Instance::decode(row))
-                && saga.as_str() == ALARM
+            if let Some((tenant, saga, correlation)) = keys::parse_saga(key)
+                && [ALARM, RETAKE].contains(&saga.as_str())
+                && let Ok(instance) = Instance::decode(row)
                 && instance.status.is_final()
                 && instance.restarts < RESTARTS_MAX
                 && let Some(first_event) = instance.began_with
@@ -197,12 +200,18 @@ impl World {
         }
 
         let (key, instance, stream_seq) = self.random.operators.pick(&finished).clone();
+        if instance.saga.as_str() == RETAKE {
+            let request = self.random.operators.pick(&["ask", "pay", "send"]).parse().ok()?;
+            let despite = ACCEPTED_LEFTOVERS.map(str::to_owned).into();
+            return Some((key, Restart { instance, from: RestartFrom::Step(FromStep { request, despite }) }));
+        }
+
         let stream = PlatformStream::AggregateEvents.name();
         let message = self.broker.log(stream, stream_seq).ok()?.into_iter().next()?;
         let headers = message.headers.to_headers();
         let position = format!("{stream}:{stream_seq}");
         let message = EventMessage::decode(&message.subject, &headers, &message.payload, &position).ok()?;
-        Some((key, Restart { instance, message, stream_seq }))
+        Some((key, Restart::with_first_event(instance, message, stream_seq)))
     }
 
     /// An event of an order, for one of the sagas that it starts.

@@ -193,6 +193,7 @@ impl World {
             Err(
                 refusal @ (JobRefusal::UnknownEffect(_)
                 | JobRefusal::TooLarge { .. }
+                | JobRefusal::ResultTooLarge
                 | JobRefusal::Invalid { .. }),
             ) => {
                 panic!("the runner refuses a valid request of a worker: {refusal}");

@@ -76,7 +76,7 @@ fn operations(txn: &dyn ReadTxn) -> Vec<Operation> {
             restarts: 0,
             dry_run: false,
         };
-        all.push(Operation::Restart(Box::new(Restart { instance, message, stream_seq: 1 })));
+        all.push(Operation::Restart(Box::new(Restart::with_first_event(instance, message, 1))));
     }
     for (_, id) in keys_of(txn, Table::Effect).filter_map(|key| effect::keys::parse_effect(&key)) {
         use effect::operate::Verb::{Retry, Settle};

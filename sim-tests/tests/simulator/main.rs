@@ -11,3 +11,4 @@ mod marks;
 mod mutants;
 mod scripts;
 mod seeds;
+mod shorthands;

@@ -54,6 +54,9 @@ pub enum StoreError {
     /// The commit was interrupted. Its writes may be committed or not.
     #[error("a commit was interrupted; recovery checks whether it succeeded")]
     CommitUnknown,
+    /// A reader has waited too long for the latest commits. A writer never gets it.
+    #[error("the store is too busy to show its latest changes: try again")]
+    Busy,
 }
 
 /// An invariant that does not hold.

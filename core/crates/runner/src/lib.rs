@@ -18,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 pub mod batch;
+mod last_versions;
 mod legacy;
 mod pass;
 pub mod runner;

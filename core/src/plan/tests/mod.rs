@@ -6,10 +6,11 @@ mod shared_fields;
 mod waiting_work;
 
 use super::shapes::Shapes;
-use super::{History, Plan, Planner, Severity, StoredEvent};
+use super::{Finding, History, Plan, Planner, Severity, StoredEvent};
 use crate::manifest::{App, PastVersion, ProgramName, SagaDef, SourceFile, Trigger};
 use crate::registry::faults;
 use crate::saga::queries::open_work::{OpenDefinition, OpenWork};
+use crate::source::shorthand::testing::shorten;
 use crate::wire::envelope::EventMessage;
 use cloudlysis_machine::testkit::{MutationTests, injected_faults, test_mutations};
 use serde_json::{Value, json};
@@ -100,8 +101,46 @@ fn plan_with(active: &App, next: &App, work: &OpenWork) -> Plan {
     plan_for(active, next, work, &json!({ "due": "2026-01-01T00:00:00Z" }))
 }
 
-/// The plan for one funded job with this payload.
+/// The same application, written with shorthands.
+fn in_short_form(app: &App) -> App {
+    let files =
+        app.sources.texts().iter().map(|(path, text)| SourceFile { path: path.clone(), text: text.clone() });
+    let mut short = App::load(&Vec::from_iter(files.map(|file| shorten(&file))), &BTreeMap::new())
+        .expect("valid manifests");
+    // Some tests remove sagas from a loaded application.
+    short.sagas.retain(|name, _| app.sagas.contains_key(name));
+    if app.version() == 0 { short } else { short.deployed(app.deployment.clone()) }
+}
+
+/// The plan for one funded job with this payload. The short forms of the applications must have the same findings.
 fn plan_for(active: &App, next: &App, work: &OpenWork, payload: &Value) -> Plan {
+    let plan = plan_as_written(active, next, work, payload);
+    let of_short_forms = plan_as_written(&in_short_form(active), &in_short_form(next), work, payload);
+
+    let without_lines = |plan: &Plan| {
+        let text = |one: &Finding| format!("{:?} {} {:?}", one.severity, one.message, one.remedy);
+        Vec::from_iter(plan.findings.iter().map(|one| text(one).replace(|c: char| c.is_ascii_digit(), "")))
+    };
+    assert_eq!(without_lines(&plan), without_lines(&of_short_forms));
+    plan
+}
+
+#[test]
+fn a_change_to_the_short_forms_has_no_finding() {
+    let long = app_with(&[]);
+    let short = in_short_form(&long);
+    let hashes = |app: &App| {
+        let views = app.projections.values().map(|view| view.hash.clone());
+        Vec::from_iter(app.aggregates.values().map(|aggregate| aggregate.fold.clone()).chain(views))
+    };
+    assert_eq!(hashes(&short), hashes(&long));
+
+    let plan = plan_of(&long, &short, 3);
+    assert_eq!(messages(&plan, Severity::Error) + &messages(&plan, Severity::Warning), "");
+    assert_eq!((&hold(&short).hash, &hold(&short).pin.id), (&hold(&long).hash, &hold(&long).pin.id));
+}
+
+fn plan_as_written(active: &App, next: &App, work: &OpenWork, payload: &Value) -> Plan {
     let stored = json!({
         "tenant_id": "acme", "aggregate_type": "job", "aggregate_id": "j-1", "version": 1, "event_type": "funded",
         "payload": payload,

@@ -1,5 +1,5 @@
 saga: review
-correlate: { expense.submitted: event.aggregate_id }
+correlate: { expense: event.aggregate_id }
 starts_on: [expense.submitted]
 schemas:
   signals:
@@ -9,11 +9,11 @@ on_event:
     state: { expense: = event.aggregate_id }
     timers: [{ name: reminder, after: 2d }, { name: deadline, after: 7d }]
   reminder.fired:
-    work: [{ name: remind, effect: { name: remind, payload: = state } }]
+    work: { effect: remind, payload: = state }
   signal.decide:
     cancel: [reminder, deadline]
-    work: [{ name: close, command: { aggregate: expense, id: = state.expense, name: close, payload: = event.payload } }]
+    work: { command: expense.close, id: = state.expense, payload: = event.payload }
   deadline.fired:
-    work: [{ name: close, command: { aggregate: expense, id: = state.expense, name: close, payload: { status: lapsed } } }]
+    work: { command: expense.close, id: = state.expense, payload: { status: lapsed } }
   close.accepted: { complete: true }
   close.refused: {} # An earlier decision has closed it.

@@ -1,10 +1,8 @@
 aggregate: account
 initial_state: { balance: "0.00" }
-schemas:
-  commands:
-    deposit: { type: object, required: [amount], properties: { amount: { type: string, format: decimal } } }
 commands:
   deposit:
+    payload: { amount: decimal }
     events: [{ type: deposited, payload: { amount: = command.payload.amount } }]
 events:
   deposited:

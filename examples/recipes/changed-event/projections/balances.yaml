@@ -1,5 +1,4 @@
 projection: balances
+view_id: event.aggregate_id
 on:
-  account.deposited:
-    view_id: event.aggregate_id
-    project: { set: { balance: = view.?balance.orValue('0.00') + event.payload.amount } }
+  account.deposited: { set: { balance: = view.?balance.orValue('0.00') + event.payload.amount } }

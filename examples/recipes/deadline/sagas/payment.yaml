@@ -1,5 +1,5 @@
 saga: payment
-correlate: { order.placed: event.aggregate_id, order.paid: event.aggregate_id }
+correlate: { order: event.aggregate_id }
 starts_on: [order.placed]
 on_event:
   order.placed:
@@ -7,6 +7,6 @@ on_event:
     timers: [{ name: deadline, at: = event.timestamp + duration('15m') }]
   order.paid: { complete: true }
   deadline.fired:
-    work: [{ name: expire, command: { aggregate: order, id: = state.order, name: expire } }]
+    work: { command: order.expire, id: = state.order }
   expire.accepted: { complete: true }
   expire.refused: {} # The payment came first, and its event follows.

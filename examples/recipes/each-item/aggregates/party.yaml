@@ -1,16 +1,12 @@
 aggregate: party
 initial_state: { status: new }
-schemas:
-  commands:
-    book:
-      type: object
-      required: [seats]
-      properties:
-        seats: { type: array, items: { type: string, minLength: 1 }, minItems: 1, maxItems: 20, uniqueItems: true }
 commands:
   book:
-    - when: state.status == 'new'
-      events: [{ type: requested, payload: { seats: = command.payload.seats } }]
+    payload:
+      seats: { type: array, items: { type: string, minLength: 1 }, minItems: 1, maxItems: 20, uniqueItems: true }
+    cases:
+      - when: state.status == 'new'
+        events: [{ type: requested, payload: { seats: = command.payload.seats } }]
   confirm: { events: [{ type: confirmed }] }
 events:
   requested: { set: { status: requested, seats: = event.payload.seats } }

@@ -1,19 +1,18 @@
 saga: seating
-correlate: { party.requested: event.aggregate_id }
+correlate: { party: event.aggregate_id }
 starts_on: [party.requested]
 on_event:
   party.requested:
     state: { party: = event.aggregate_id }
     work:
-      - for: { seat: = event.payload.seats }
-        name: take
-        command: { aggregate: seat, id: = seat, name: take, payload: { party: = event.aggregate_id } }
+      for: { seat: = event.payload.seats }
+      command: seat.take
+      id: = seat
+      payload: { party: = event.aggregate_id }
+      undo: { command: seat.free, id: = event.item }
   take.accepted:
     - when: event.remaining == 0
-      work: [{ name: confirm, command: { aggregate: party, id: = state.party, name: confirm } }]
+      work: { command: party.confirm, id: = state.party }
   take.refused: { compensate: true }
   confirm.accepted: { complete: true }
   confirm.refused: { compensate: true }
-compensation:
-  take:
-    work: [{ name: free, command: { aggregate: seat, id: = event.item, name: free } }]

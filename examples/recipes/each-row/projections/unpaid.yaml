@@ -1,4 +1,5 @@
 projection: unpaid
+view_id: event.aggregate_id
 on:
-  invoice.issued: { view_id: event.aggregate_id, project: { view: { due_at: = event.payload.due_at } } }
-  invoice.paid: { view_id: event.aggregate_id, project: { delete: true } }
+  invoice.issued: { view: { due_at: = event.payload.due_at } }
+  invoice.paid: { delete: true }

@@ -1,10 +1,8 @@
 aggregate: series
 initial_state: { last: 0 }
-schemas:
-  commands:
-    take: { type: object, required: [invoice], properties: { invoice: { type: string } } }
 commands:
   take:
+    payload: { invoice: string }
     events: [{ type: taken, payload: { number: = state.last + 1, invoice: = command.payload.invoice } }]
 events:
   taken: { set: { last: = event.payload.number } }

@@ -1,5 +1,4 @@
 projection: invoices
+view_id: event.payload.invoice
 on:
-  series.taken:
-    view_id: event.payload.invoice
-    project: { view: { year: = event.aggregate_id, number: = event.payload.number } }
+  series.taken: { view: { year: = event.aggregate_id, number: = event.payload.number } }

@@ -1,6 +1,5 @@
 projection: posts
 references: { author: users }
+view_id: event.aggregate_id
 on:
-  post.published:
-    view_id: event.aggregate_id
-    project: { view: { author: = event.payload.author, title: = event.payload.title } }
+  post.published: { view: { author: = event.payload.author, title: = event.payload.title } }

@@ -1,5 +1,4 @@
 projection: users
+view_id: event.aggregate_id
 on:
-  user.saved:
-    view_id: event.aggregate_id
-    project: { view: { name: = event.payload.name, email: = event.payload.email } }
+  user.saved: { view: { name: = event.payload.name, email: = event.payload.email } }

@@ -3,11 +3,9 @@ aggregate: day
 initial_state: { cents: 0 }
 
 commands:
-  book: { events: [{ type: booked, payload: { cents: = command.payload.cents } }] }
+  book:
+    payload: { cents: integer }
+    events: [{ type: booked, payload: { cents: = command.payload.cents } }]
 
 events:
   booked: { set: { cents: = state.cents + event.payload.cents } }
-
-schemas:
-  commands:
-    book: { type: object, required: [cents], properties: { cents: { type: integer } } }

@@ -4,15 +4,10 @@ personal: [email]
 
 commands:
   place:
-    - when: "!state.is_placed"
-      events: [{ type: placed, payload: { email: = command.payload.email, cents: = command.payload.cents } }]
+    payload: { email: string, cents: { type: integer, minimum: 1 } }
+    cases:
+      - when: "!state.is_placed"
+        events: [{ type: placed, payload: { email: = command.payload.email, cents: = command.payload.cents } }]
 
 events:
   placed: { set: { is_placed: true } }
-
-schemas:
-  commands:
-    place:
-      type: object
-      required: [email, cents]
-      properties: { email: { type: string }, cents: { type: integer, minimum: 1 } }

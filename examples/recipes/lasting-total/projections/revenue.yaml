@@ -1,5 +1,4 @@
 projection: revenue
+view_id: event.aggregate_id
 on:
-  day.booked:
-    view_id: event.aggregate_id
-    project: { set: { cents: = view.?cents.orValue(0) + event.payload.cents } }
+  day.booked: { set: { cents: = view.?cents.orValue(0) + event.payload.cents } }

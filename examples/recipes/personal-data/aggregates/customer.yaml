@@ -5,8 +5,10 @@ retention: { after: [closed], keep: 30d, command: forget }
 
 commands:
   register:
-    - when: state.status == 'new'
-      events: [{ type: registered, payload: { email: = command.payload.email, city: = command.payload.city } }]
+    payload: { email: string, city: { type: string, enum: [Graz, Linz] } }
+    cases:
+      - when: state.status == 'new'
+        events: [{ type: registered, payload: { email: = command.payload.email, city: = command.payload.city } }]
   close:
     - when: state.status == 'active'
       events: [{ type: closed }]
@@ -22,10 +24,3 @@ events:
   registered: { set: { status: active, email: = event.payload.email } }
   closed: { set: { status: closed } }
   reopened: { set: { status: active } }
-
-schemas:
-  commands:
-    register:
-      type: object
-      required: [email, city]
-      properties: { email: { type: string }, city: { type: string, enum: [Graz, Linz] } }

@@ -1,6 +1,5 @@
 # It is built again after an erasure, so it no longer counts that customer.
 projection: cities
+view_id: event.payload.city
 on:
-  customer.registered:
-    view_id: event.payload.city
-    project: { set: { registered: = view.?registered.orValue(0) + 1 } }
+  customer.registered: { set: { registered: = view.?registered.orValue(0) + 1 } }

@@ -1,4 +1,5 @@
 # Its rows have the ids of the customers, so an erasure removes them.
 projection: customers
+view_id: event.aggregate_id
 on:
-  customer.registered: { view_id: event.aggregate_id, project: { view: { email: = event.payload.email } } }
+  customer.registered: { view: { email: = event.payload.email } }

@@ -1,10 +1,9 @@
 aggregate: hotel
 initial_state: { cents: 0, guests: 0 }
-schemas:
-  commands:
-    set_price: { type: object, required: [cents], properties: { cents: { type: integer } } }
 commands:
-  set_price: { events: [{ type: price_set, payload: { cents: = command.payload.cents } }] }
+  set_price:
+    payload: { cents: integer }
+    events: [{ type: price_set, payload: { cents: = command.payload.cents } }]
   reserve:
     events: [{ type: reserved }]
     reply: { number: = state.guests + 1 }

@@ -1,12 +1,11 @@
 aggregate: trip
 initial_state: { status: new }
-schemas:
-  commands:
-    book: { type: object, required: [hotel], properties: { hotel: { type: string } } }
 commands:
   book:
-    - when: state.status == 'new'
-      events: [{ type: booked, payload: { hotel: = command.payload.hotel } }]
+    payload: { hotel: string }
+    cases:
+      - when: state.status == 'new'
+        events: [{ type: booked, payload: { hotel: = command.payload.hotel } }]
   cancel:
     - when: state.status != 'booked' || command.caller != state.owner
       refusal: { code: not_yours, message: only the owner may cancel a booked trip }

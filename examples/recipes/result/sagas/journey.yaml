@@ -1,13 +1,13 @@
 saga: journey
-correlate: { trip.booked: event.aggregate_id, trip.cancelled: event.aggregate_id }
+correlate: { trip: event.aggregate_id }
 starts_on: [trip.booked]
 on_event:
   trip.booked:
     state: { hotel: = event.payload.hotel }
-    work: [{ name: price, read: { aggregate: hotel, id: = event.payload.hotel } }]
+    work: { name: price, read: { aggregate: hotel, id: = event.payload.hotel } }
   price.succeeded:
     set: { cents: = event.payload.cents }
-    work: [{ name: stay, saga: { name: stay, payload: { hotel: = state.hotel } } }]
+    work: { saga: stay, payload: { hotel: = state.hotel } }
   stay.succeeded: { complete: true, result: { number: = event.payload.number, cents: = state.cents } }
   price.failed: { compensate: true, result: { reason: unknown_hotel } }
   stay.failed: { compensate: true, result: { reason: no_room } }

@@ -260,7 +260,9 @@ impl LogStore {
                 self.reclaim.scan = None;
                 return Ok(());
             }
-            Err(error @ (StoreError::Io | StoreError::CommitUnknown)) => return Err(error),
+            Err(error @ (StoreError::Io | StoreError::CommitUnknown | StoreError::Busy)) => {
+                return Err(error);
+            }
         };
 
         // The copies are in the log now, and replace the originals.

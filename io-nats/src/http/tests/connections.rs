@@ -66,9 +66,9 @@ async fn a_compressed_body_is_whole_or_not_used() {
             assert_eq!(outcome(&whole[..length]).await, Outcome::Unknown, "{encoding}, {length} bytes");
         }
 
-        let without_body = Outcome::Done(Responded::new(200, Value::Null));
-        assert_eq!(outcome(b"").await, without_body);
-        assert_eq!(outcome(&compressed(encoding, &vec![b'1'; 2 * RESPONSE_BYTES_MAX])).await, without_body);
+        assert_eq!(outcome(b"").await, Outcome::Done(Responded::new(200, Value::Null)));
+        let too_long = compressed(encoding, &vec![b'1'; 2 * RESPONSE_BYTES_MAX]);
+        assert_eq!(outcome(&too_long).await, Outcome::Done(with_lost_body(200)));
     }
 }
 
@@ -86,19 +86,19 @@ async fn gzip_is_read_in_every_form_that_servers_send() {
 }
 
 #[tokio::test]
-async fn a_body_in_another_encoding_is_dropped_and_the_status_is_returned() {
+async fn a_body_in_another_encoding_is_lost_and_the_status_is_returned() {
     let twice = compressed("gzip", &compressed("gzip", b"[1]"));
     let in_two_headers = "gzip\r\ncontent-encoding: gzip";
 
     for encoding in ["br", "zstd", "gzip, gzip", "identity, br", in_two_headers] {
-        for body in [&twice[..], b""] {
+        for (body, expected) in [(&twice[..], with_lost_body(200)), (b"", Responded::new(200, Value::Null))] {
             let outcome = call(&responding_once(response_with(encoding, body))).await;
-            assert_eq!(outcome, Outcome::Done(Responded::new(200, Value::Null)), "{encoding}");
+            assert_eq!(outcome, Outcome::Done(expected), "{encoding}");
         }
     }
 
     let refusal = "HTTP/1.1 402 No\r\ntransfer-encoding: compress, chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n";
-    assert_eq!(call(&responding_once(refusal)).await, Outcome::Done(Responded::new(402, Value::Null)));
+    assert_eq!(call(&responding_once(refusal)).await, Outcome::Done(with_lost_body(402)));
 }
 
 #[tokio::test]
@@ -153,14 +153,16 @@ async fn a_connection_with_unread_bytes_is_not_reused() {
     let unrequested =
         "HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n1HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n2";
 
-    for (bytes, first_body) in [(too_long, Value::Null), (unrequested.to_owned(), json!(1))] {
+    for (bytes, first) in
+        [(too_long, with_lost_body(200)), (unrequested.to_owned(), Responded::new(200, json!(1)))]
+    {
         let (address, _open) = first_connection_sending(bytes.into_bytes());
         let provider = provider(&address);
         let request = request(&format!("http://{address}/"));
-        for body in [first_body, json!({})] {
+        for expected in [first, Responded::new(200, json!({}))] {
             let result =
                 provider.execute(&request, Delivery::AtLeastOnce, attempt(Duration::from_secs(30))).await;
-            assert_eq!(result.outcome, Outcome::Done(Responded::new(200, body)));
+            assert_eq!(result.outcome, Outcome::Done(expected));
         }
     }
 }

@@ -104,12 +104,25 @@ def test_a_permanent_error_fails_the_job_for_good(client: Client, proxy: Proxy, 
 
 
 def test_an_invalid_result_fails_the_attempt_with_the_reason(client: Client, proxy: Proxy) -> None:
-    results = [{"pages": b"1"}, {"pages": 0}, {"pages": 1, "text": "x" * 300_000}, RESULT]
+    results = [{"pages": b"1"}, {"pages": 0}, RESULT]
 
     with working(client, "render", lambda job: results[job.attempt - 1]):
         assert print_note(client, "n") == SUCCEEDED
 
-    assert re.search(r"result of the job is invalid.*bytes.*\n.*422.*pages.*\n.*413", "\n".join(errors_sent(proxy)))
+    assert re.search(r"result of the job is invalid.*bytes.*\n.*422.*pages", "\n".join(errors_sent(proxy)))
+
+
+def test_a_result_that_is_too_large_fails_the_job_at_once(client: Client) -> None:
+    attempts = []
+
+    def render(job: Job[Any]) -> object:
+        attempts.append(job.attempt)
+        return {"pages": 1, "text": "x" * 300_000}
+
+    with working(client, "render", render):
+        outcome = print_note(client, "n")
+
+    assert (outcome["trigger"], outcome["payload"]["error"], attempts) == ("render.failed", "result_too_large", [1])
 
 
 def test_heartbeats_keep_a_lease_beyond_its_period(client: Client, proxy: Proxy) -> None:

@@ -86,13 +86,27 @@ test("a permanent error fails the job for good, even with invalid details", asyn
 
 test("an invalid result fails the attempt with the reason", async (context) => {
   const { client, proxy } = await setup(context);
-  const results = [{ pages: NaN }, { pages: 0 }, { pages: 1, text: "x".repeat(300_000) }];
+  const results = [{ pages: NaN }, { pages: 0 }];
 
   const outcome = await render(client, async (job) => results[job.attempt - 1] ?? RESULT);
 
   const errors = failures(proxy).map(({ error }) => error);
   assert.deepEqual(outcome, SUCCEEDED);
-  assert.match(errors.join("\n"), /result of the job is invalid.*NaN\n.*422.*pages.*\n.*413/);
+  assert.match(errors.join("\n"), /result of the job is invalid.*NaN\n.*422.*pages/);
+});
+
+test("a result that is too large fails the job at once", async (context) => {
+  const { client } = await setup(context);
+  const attempts: number[] = [];
+
+  const outcome = await render(client, async (job) => {
+    attempts.push(job.attempt);
+    return { pages: 1, text: "x".repeat(300_000) };
+  });
+
+  assert.equal(outcome.trigger, "render.failed");
+  assert.match(JSON.stringify(outcome.payload), /result_too_large/);
+  assert.deepEqual(attempts, [1]);
 });
 
 test("heartbeats keep a lease beyond its period", async (context) => {

@@ -7,6 +7,7 @@ import { withPayload } from "../api/json";
 import { REASON, type Action, type Field, type Values } from "../components/Action";
 import { count, formatNumber, type CommandLine } from "../format";
 import { navigate, type Parameters } from "../route";
+import { STEP_FIELDS, stepBody, stepOptions } from "./restarts";
 
 const POLL_MS = 250;
 
@@ -44,7 +45,13 @@ interface Verb {
   /** Fields that its dry run does without. */
   switches?: Field[];
   /** The values that its dry run needs. */
-  input?: { fields: Field[]; argument: (value: Values) => string; body: (value: Values) => object };
+  input?: {
+    fields: Field[];
+    argument?: (value: Values) => string;
+    options?: (value: Values) => CommandLine["options"];
+    body: (value: Values) => object;
+  };
+  option?: string;
 }
 
 async function waitForEnd(started: Batch): Promise<Batch> {
@@ -119,6 +126,7 @@ function batchAction(verb: Verb, { tenants, filter, options }: BatchSelection): 
 
   return {
     label: verb.label,
+    option: verb.option,
     description: verb.description,
     target: { tenant: only },
     rights: [verb.right, LIST_RIGHTS[kind]],
@@ -128,9 +136,10 @@ function batchAction(verb: Verb, { tenants, filter, options }: BatchSelection): 
     previewNeeds: input?.fields,
     command: (value) => ({
       verb: `batch ${action}`,
-      arguments: [input?.argument(value)],
+      arguments: [input?.argument?.(value)],
       options: {
         ...options,
+        ...input?.options?.(value),
         all: !hasFilter,
         "all-tenants": only === undefined,
         payload: value("payload") || undefined,
@@ -165,6 +174,12 @@ export function instanceBatches(selection: BatchSelection) {
       "Restart all",
       "Each instance starts again with its first event, and repeats all its commands and effects.",
       destructive,
+    ),
+    restartFromStep: of(
+      "restart",
+      "Restart all from a step",
+      "Each instance keeps its earlier results, and requests the step again by the current manifest.",
+      { ...destructive, option: "--from", input: { fields: STEP_FIELDS, options: stepOptions, body: stepBody } },
     ),
     signal: (choices: string[]) =>
       of("signal", "Signal all", "Each instance receives the signal once.", {

@@ -25,7 +25,7 @@ export function scope(tenant: string | undefined): string {
 /** `after` continues behind an earlier selection, which could not hold all keys. */
 export function selectGroup(place: Place, group: string, after?: string): Action {
   return {
-    label: after ? "Select the next keys" : "Select",
+    label: after ? "Select the next keys" : "Select to replay or discard",
     description: `The keys of ${scope(place.tenant)} that are blocked for this cause now become a selection. You then decide to replay or discard it.`,
     target: place,
     rights: ["dlq.select"],

@@ -5,6 +5,7 @@ import { withPayload } from "../api/json";
 import { SAGAS, type Instance } from "../api/types";
 import { REASON, type Action, type Field } from "../components/Action";
 import { count } from "../format";
+import { describeDryRun, STEP_FIELDS, stepBody, stepOptions, type Restarted } from "./restarts";
 
 /** The switch that a verb has, if it has one. Its name is that of the field in the request. */
 const SWITCHES: Partial<Record<string, Field>> = {
@@ -17,7 +18,6 @@ interface Changed {
   status: string;
   paused: boolean;
   changed: boolean;
-  asks?: string[];
 }
 
 interface Migration {
@@ -51,6 +51,7 @@ async function describeWork(instance: Promise<Instance>, fateOfDone: string): Pr
 export function sagaActions({ tenant_id, saga, correlation, restarts, paused, causes }: Instance) {
   const [path, target, name] = [[...SAGAS, saga, correlation], { tenant: tenant_id }, `${saga} ${correlation}`];
   const send = (verb: string, body: object) => post<Changed>([...path, verb], body, target);
+  const restart = (body: object) => post<Restarted>([...path, "restart"], { restarts, ...body }, target);
   const change = (verb: string, label: string, description: string, body: Record<string, number> = {}): Action => {
     const hasReason = verb !== "resume";
     const isHeld = causes?.some(({ cause }) => cause === "recovery");
@@ -126,11 +127,28 @@ export function sagaActions({ tenant_id, saga, correlation, restarts, paused, ca
         { restarts },
       ),
       isDestructive: true,
-      preview: async () => {
-        const { asks = [] } = await send("restart", { restarts, reason: "dry run", dry_run: true });
-        return `It would first request: ${asks.join(", ") || "nothing"}.`;
-      },
+      preview: () => restart({ reason: "dry run", dry_run: true }).then(describeDryRun),
     },
+    restartFromStep: {
+      label: "Restart from a step",
+      option: "--from",
+      description: `${name} keeps its earlier results, and requests the step again by the current manifest.`,
+      target,
+      rights: ["saga.restart"],
+      isDestructive: true,
+      fields: [...STEP_FIELDS, REASON],
+      previewNeeds: STEP_FIELDS,
+      preview: (value) => restart({ ...stepBody(value), reason: "dry run", dry_run: true }).then(describeDryRun),
+      command: (value) => ({
+        verb: "saga restart",
+        arguments: [saga, correlation],
+        options: { ...stepOptions(value), restarts, reason: value("reason") },
+      }),
+      run: async (value) => {
+        const { status, changed } = await restart({ ...stepBody(value), reason: value("reason") });
+        return `${name} is ${status}.${changed ? "" : " Nothing has changed."}`;
+      },
+    } satisfies Action,
     signal: (signal: string): Action => ({
       label: `Send ${signal}`,
       description: `${name} receives the signal \`${signal}\`.`,

@@ -77,6 +77,12 @@ export function subjectOf(key: string): { page: "saga" | "aggregate"; name: stri
   }
 }
 
+/** What a key blocks, with the id as its user wrote it. A key has escapes in place of some characters. */
+export function nameOfKey(key: string): string {
+  const subject = subjectOf(key);
+  return subject ? `${subject.name} ${subject.id}` : key;
+}
+
 /** An instance keeps its manifest. So its program fails again, until it is migrated to the corrected one. */
 export function needsMigration({ key, cause }: BlockedKey): boolean {
   return key.startsWith("deadletter:saga:") && isOfDefinition(cause.kind);

@@ -56,6 +56,8 @@ interface CauseDetails {
 
 /** One reason for which an instance waits. */
 export interface Wait extends CauseDetails {
+  /** The blocked key. For a child saga, that of the child or of one of its children. */
+  dead_letter?: string | null;
   command_id: string | null;
   remedies: Remedy[];
 }

@@ -28,7 +28,17 @@ export interface Caller {
   views: string[];
 }
 
-export type PartKind = "aggregate" | "command" | "event" | "view" | "saga" | "schedule" | "effect" | "webhook";
+export type PartKind =
+  | "aggregate"
+  | "command"
+  | "event"
+  | "view"
+  | "saga"
+  | "schedule"
+  | "effect"
+  | "webhook"
+  | "view_read"
+  | "aggregate_read";
 
 export interface Box {
   kind: PartKind;
@@ -111,7 +121,8 @@ export interface Cause {
 
 export type Stage = "open" | "parked" | "settled";
 
-export type JobStatus = { state: "queued" | "backoff" } | { state: "leased"; worker: string; cancelled: boolean };
+export type JobStatus =
+  { state: "waiting_for_slot" | "queued" | "backoff" } | { state: "leased"; worker: string; cancelled: boolean };
 
 export interface AwaitedEffect {
   effect: string;
@@ -355,6 +366,8 @@ export interface Selection {
   released: number;
   failed: number;
   given_back: number;
+  /** Messages that were sent again, and have no result yet. Nodes of earlier releases do not send it. */
+  in_flight?: number;
   applied: number;
   superseded: number;
   discarded: number;

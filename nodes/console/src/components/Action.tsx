@@ -28,6 +28,8 @@ export type Values = (name: string) => string;
 
 export interface Action {
   label: string;
+  /** Tells it apart from another button with the same verb. */
+  option?: string;
   /** The verbs of roles that it needs. */
   rights: string[];
   target: Target;
@@ -64,7 +66,7 @@ export function Actions({ of, suggested, behind }: ActionsProps) {
         <button
           key={action.label}
           class={suggested && at === 0 ? "primary" : action.isDestructive ? "risky" : ""}
-          data-verb={action.command(() => "").verb}
+          data-verb={[action.command(() => "").verb, action.option ?? []].flat().join(" ")}
           onClick={() => opened.set(action)}
         >
           {action.label}

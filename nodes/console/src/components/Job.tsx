@@ -5,8 +5,10 @@ import { Id } from "./values";
 
 export function JobState({ job }: { job: JobStatus }) {
   switch (job.state) {
+    case "waiting_for_slot":
+      return <>waits for a slot</>;
     case "queued":
-      return <>waits for a worker</>;
+      return <>is queued for a worker</>;
     case "backoff":
       return <>waits for its next attempt</>;
     case "leased":

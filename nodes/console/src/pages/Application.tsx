@@ -11,9 +11,11 @@ export function partHref({ kind, name, aggregate }: Box, maySend: boolean): stri
     case "command":
       return maySend ? href("send", { command: `${aggregate}.${name}` }) : href("events", { type: aggregate });
     case "aggregate":
+    case "aggregate_read":
     case "event":
       return href("events", { type: aggregate ?? name });
     case "view":
+    case "view_read":
       return href("view", { view: name });
     case "saga":
       return href("sagas", { saga: name });
@@ -38,7 +40,8 @@ export function ApplicationPage() {
         </p>
       )}
       <p class="quiet">
-        Dashed arrows are commands. The others are events, calls of effects, and starts by schedules or parent sagas.
+        Dashed arrows are commands. The others are events, calls of effects, reads, and starts by schedules or parent
+        sagas.
       </p>
       {graph ? (
         <Diagram
@@ -46,7 +49,7 @@ export function ApplicationPage() {
           {...graph}
           boxes={graph.boxes.map((box) => ({
             ...box,
-            caption: box.kind,
+            caption: box.kind.replace(/(.*)_read/, "read of $1"),
             isRow: !!box.aggregate,
             href: partHref(box, maySend),
           }))}

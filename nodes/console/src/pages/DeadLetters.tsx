@@ -1,14 +1,23 @@
 // Dead letters: the causes, the keys of one cause, and the messages of one key.
 
 import { editMessage, replayKey, selectGroup, skipMessage } from "../actions/deadLetters";
-import { dlq, findKey, isEditable, loadGroups, messageName, needsMigration, OWNERS } from "../api/deadLetters";
+import {
+  dlq,
+  findKey,
+  isEditable,
+  loadGroups,
+  messageName,
+  nameOfKey,
+  needsMigration,
+  OWNERS,
+} from "../api/deadLetters";
 import { loadAll } from "../api/pages";
 import type { BlockedKey, FailedLine, Selection } from "../api/types";
 import { Actions } from "../components/Action";
 import { Heading, Loaded, Notice, type PageProps } from "../components/layout";
 import { List, Table } from "../components/Table";
 import { Facts, Id, Message, Payload, Status, Subject, Tenant, Time } from "../components/values";
-import { count, formatNumber } from "../format";
+import { count, formatNumber, showControls } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
 import { useSession } from "../session";
@@ -108,11 +117,11 @@ export function GroupPage({ parameters: { id = "", of = "runner", node } }: Page
         empty="No key is blocked for this cause."
         columns={[
           [
-            "Key",
+            "Dead letters of",
             ({ key, node, cause }) => (
               <>
                 <a href={href("key", { id: key, of, node })}>
-                  <Id>{key}</Id>
+                  <Id>{nameOfKey(key)}</Id>
                 </a>
                 <p class="quiet">
                   <Message text={cause.detail} />
@@ -120,7 +129,7 @@ export function GroupPage({ parameters: { id = "", of = "runner", node } }: Page
               </>
             ),
           ],
-          ["Blocks", ({ key, tenant_id }) => <Subject blocked={key} tenant={tenant_id} />],
+          ["Tenant", ({ tenant_id }) => <Tenant id={tenant_id} />],
           ["Messages", ({ messages }) => messages],
           ["Since", ({ since }) => <Time at={since} />],
           [
@@ -162,7 +171,10 @@ export function BlockedKeyPage({ parameters: { id = "", of, node, from = "0" } }
   const isOutgoing = id.startsWith("deadletter:outbox:");
   return (
     <>
-      <Heading title="Blocked key" command={{ verb: "dlq show", arguments: [id], options: { of, target: node } }} />
+      <Heading
+        title={`Dead letters of ${showControls(nameOfKey(id))}`}
+        command={{ verb: "dlq show", arguments: [id], options: { of, target: node } }}
+      />
       <Loaded of={shown}>
         {({ place, key, failed_line, messages, next }) => (
           <>
@@ -201,11 +213,11 @@ export function BlockedKeyPage({ parameters: { id = "", of, node, from = "0" } }
             </Notice>
             <Facts
               of={{
-                Key: <Id>{key.key}</Id>,
-                Tenant: <Tenant id={key.tenant_id} />,
                 Blocks: <Subject blocked={key.key} tenant={key.tenant_id} />,
+                Tenant: <Tenant id={key.tenant_id} />,
                 Since: <Time at={key.since} />,
                 "Same cause": <a href={href("group", { ...place, id: key.group })}>{key.group}</a>,
+                Key: <Id>{key.key}</Id>,
               }}
             />
             <h2>{count(key.messages, "message")}</h2>

@@ -36,9 +36,16 @@ function isCompensated({ kind, name }: Part, instance: Instance, spans: Span[]):
   return compensations.length > 0 && compensations.every((span) => progressOf(span, instance).tone === "good");
 }
 
-function Box({ part, progress, visits }: { part: Part; progress: Progress; visits: number }) {
+/** How many visits have this progress: ` ×2` if all have it, and otherwise ` 1 of 2`. */
+function share({ word }: Progress, visits: Progress[]): string {
+  if (visits.length < 2) return "";
+  const same = visits.filter((visit) => visit.word === word).length;
+  return same === 0 || same === visits.length ? ` ×${visits.length}` : ` ${same} of ${visits.length}`;
+}
+
+function Box({ part, progress, visits }: { part: Part; progress: Progress; visits: Progress[] }) {
   const { kind, name, caption, x, y } = part;
-  const classes = [kind, progress.tone, progress.isOpen && "open", visits === 0 && "untouched"];
+  const classes = [kind, progress.tone, progress.isOpen && "open", visits.length === 0 && "untouched"];
   // The last word of a message says most, and the box is narrow.
   const label = kind === "message" ? name.slice(name.indexOf(".") + 1) : name;
   return (
@@ -51,7 +58,7 @@ function Box({ part, progress, visits }: { part: Part; progress: Progress; visit
       <strong>{label}</strong>{" "}
       <span>
         <Icon name={progress.icon} /> {progress.word}
-        {visits > 1 && ` ×${visits}`}
+        {share(progress, visits)}
       </span>
     </li>
   );
@@ -82,7 +89,7 @@ export function Position({ instance, steps }: { instance: Instance; steps: Step[
     }
     const latest = visits.find(({ isOpen }) => isOpen) ?? visits.at(-1) ?? NOT_REACHED;
     const progress = isCompensated(part, instance, spans) ? COMPENSATED : latest;
-    return <Box key={`${part.kind} ${part.name}`} part={part} progress={progress} visits={visits.length} />;
+    return <Box key={`${part.kind} ${part.name}`} part={part} progress={progress} visits={visits} />;
   };
 
   if (isEmpty) return null;

@@ -31,7 +31,7 @@ const isOpen = ({ status }: Instance) => status === "running" || status === "com
 
 function Controls({ instance }: { instance: Instance }) {
   const { may } = useSession();
-  const { pause, resume, cancel, kill, restart, migrate } = sagaActions(instance);
+  const { pause, resume, cancel, kill, restart, restartFromStep, migrate } = sagaActions(instance);
   const { reacts_by, today } = instance.definition;
   const isOld = today !== null && today !== reacts_by;
   const ofOpen = [
@@ -40,7 +40,7 @@ function Controls({ instance }: { instance: Instance }) {
     instance.status === "running" && cancel,
     kill,
   ];
-  return <Actions of={isOpen(instance) ? ofOpen : [restart]} />;
+  return <Actions of={isOpen(instance) ? ofOpen : [restart, restartFromStep]} />;
 }
 
 function Work({ instance: { tenant_id, works, earlier_works } }: { instance: Instance }) {

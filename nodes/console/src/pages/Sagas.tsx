@@ -152,7 +152,8 @@ function BatchActions({ parameters, totals }: { parameters: Route; totals: Total
   const filters = Object.values(selection.filter).filter((value) => value !== undefined);
   const isNarrowed = filters.length > 1 || !(status in TABS);
   const behind = "Change all matching instances";
-  if (FINISHED.includes(status)) return <Actions behind={behind} of={[isNarrowed && all.restart]} />;
+  if (FINISHED.includes(status))
+    return <Actions behind={behind} of={isNarrowed ? [all.restart, all.restartFromStep] : []} />;
 
   const reactions = (saga !== undefined && graph?.sagas?.[saga]?.reactions) || [];
   const signals = reactions

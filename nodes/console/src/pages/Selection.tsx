@@ -16,7 +16,7 @@ import { Causes } from "./DeadLetters";
 const PROGRESS_EVERY_MS = 1_000;
 
 function Result({
-  selection: { state, keys, left, released, failed, given_back, discarded },
+  selection: { state, keys, left, released, failed, given_back, discarded, in_flight = 0 },
 }: {
   selection: Selection;
 }) {
@@ -38,10 +38,13 @@ function Result({
     );
   }
   return (
-    <Notice tone={failed > 0 ? "bad" : given_back > 0 || discarded > 0 || keys === 0 ? "neutral" : "good"}>
+    <Notice
+      tone={failed > 0 ? "bad" : given_back > 0 || discarded > 0 || in_flight > 0 || keys === 0 ? "neutral" : "good"}
+    >
       <p class="lead">
         No longer blocked: {released} of {count(keys, "key")}.
       </p>
+      {in_flight > 0 && <p>Sent again, and without a result so far: {count(in_flight, "message")}.</p>}
       {failed > 0 && <p>Failed again, and still blocked: {count(failed, "key")}.</p>}
       {given_back > 0 && <p>Not processed, and still blocked: {count(given_back, "key")}.</p>}
     </Notice>

@@ -11,7 +11,7 @@ import { Actions } from "../components/Action";
 import { CauseDetails, CAUSES } from "../components/Cause";
 import { JobState } from "../components/Job";
 import { Notice } from "../components/layout";
-import { Id, Message, ReadLink, RelativeLink, Time } from "../components/values";
+import { Id, Message, ReadLink, RelativeLink, Subject, Time } from "../components/values";
 import { count } from "../format";
 import { useResource } from "../resource";
 import { href } from "../route";
@@ -35,6 +35,19 @@ function WorkReason(props: { tenant: string; work: Work; wait?: Wait; read?: Rea
     </>
   );
   const start = isFinished ? <>Its {step} is still open</> : <>It waits for its {step}</>;
+  if (child && wait?.dead_letter) {
+    return (
+      <Notice tone="bad">
+        <p class="lead">
+          {start}. The child saga <RelativeLink tenant={tenant} of={child} /> is blocked.
+        </p>
+        <p>
+          Replay or discard the <a href={href("key", { of: "runner", tenant, id: wait.dead_letter })}>dead letter</a> of{" "}
+          <Subject blocked={wait.dead_letter} tenant={tenant} />.
+        </p>
+      </Notice>
+    );
+  }
   if (child) {
     return (
       <Notice tone="busy">

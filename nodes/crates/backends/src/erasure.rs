@@ -168,7 +168,7 @@ impl Follower {
     async fn record_plan(&mut self, mut draft: Draft) -> Result<(), ErasureError> {
         self.clean_versions().await;
 
-        self.claims.update(&self.aggregates.broker, draft.before.last_seq).await?;
+        self.claims.update(&self.aggregates.broker).await?;
         for erased in &mut draft.aggregates {
             if let Some(holder) = key_of(erased) {
                 erased.claims = self.claims.claims_of(&holder, &self.aggregates).await?;

@@ -14,6 +14,7 @@ use cloudlysis_core::effect::job::{JobRefusal, JobRequest, JobResponse, JobsQueu
 use cloudlysis_core::erasure::{Erased, TENANT_ERASED};
 use cloudlysis_core::placement::Tenants;
 use cloudlysis_core::runner::{Input, JobResponded};
+use cloudlysis_core::wire::envelope::PAYLOAD_BYTES_MAX;
 use cloudlysis_core::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_process::operator::PendingRequests;
@@ -136,7 +137,9 @@ fn error_of(refusal: &JobRefusal) -> AdminError {
         // The gateway knows the effect, so this runner has not got the new manifests yet.
         JobRefusal::UnknownEffect(_) => (Kind::Unavailable, "runner_without_effect".to_owned()),
         JobRefusal::LeaseLost => (Kind::Refused, "lease_lost".to_owned()),
-        JobRefusal::TooLarge { .. } => (Kind::TooLarge, "payload_too_large".to_owned()),
+        JobRefusal::TooLarge { .. } | JobRefusal::ResultTooLarge => {
+            (Kind::TooLarge, "payload_too_large".to_owned())
+        }
         JobRefusal::Invalid { field, .. } => (Kind::Invalid, format!("invalid_{field}")),
     };
     AdminError::new(kind, code, refusal.to_string())
@@ -255,6 +258,10 @@ fn parse_report(report: Option<report_request::Report>) -> Result<Report, AdminE
     Ok(match report.ok_or_else(|| AdminError::invalid("report", "it is missing"))? {
         report_request::Report::Heartbeat(progress) => {
             Report::Heartbeat { progress: json("progress", &progress)? }
+        }
+        // A gateway does not read such a result, and sends spaces instead.
+        report_request::Report::Complete(result) if result.len() > PAYLOAD_BYTES_MAX => {
+            Report::ResultTooLarge
         }
         report_request::Report::Complete(result) => {
             Report::Complete { result: json("result", &result)?.unwrap_or_default() }

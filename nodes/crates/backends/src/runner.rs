@@ -519,9 +519,7 @@ impl Adapter<Runner> for RunnerAdapter {
         telemetry::schedules(machine.schedules());
         telemetry::circuits(effects.waiting_for_upstream(), effects.circuits());
         telemetry::throttled(effects.queued());
-        telemetry::gauges::queued_jobs(
-            effects.queue_lengths().map(|(effect, length)| (effect.as_str(), length)),
-        );
+        telemetry::gauges::waiting_jobs(&Vec::from_iter(effects.waiting_jobs()));
         self.delays.send_replace(Arc::new(machine.delays(now)));
         self.progress.send_replace(Progress::of(machine));
 

@@ -5,15 +5,16 @@
 use crate::positions::Lines;
 use crate::recovery;
 use cloudlysis_core::manifest::json_schema::FileKind;
-use cloudlysis_core::source::yaml::{Node, Span, Yaml};
+use cloudlysis_core::source::yaml::{Key, Node, Span, Yaml};
+use std::rc::Rc;
 
 const MARKER: &str = "CursorIsHere";
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Cursor {
     pub(crate) file: String,
     pub(crate) kind: FileKind,
-    pub(crate) root: Node,
+    pub(crate) root: Rc<Node>,
     pub(crate) is_key: bool,
     /// Whether its line has only one word, perhaps after a dash. That may become a key.
     pub(crate) is_alone: bool,
@@ -38,7 +39,11 @@ impl Cursor {
         let line = [&text[start..offset], MARKER, &text[offset..end]].concat();
 
         let is_word = |text: &str| text.trim().chars().all(is_in_name);
-        let ending = if is_word(&line) { ":".to_owned() } else { closers(&line) };
+        let is_trigger = |text: &str| is_word(text) && text.contains('.');
+        let is_key = line
+            .rsplit_once(',')
+            .map_or(is_word(&line), |(first, last)| first.split(',').all(is_trigger) && is_word(last));
+        let ending = if is_key { ":".to_owned() } else { closers(&line) };
         let [plain, ended] =
             ["", &ending].map(|ending| [&text[..start], &line, ending, &text[end..]].concat());
 
@@ -56,7 +61,7 @@ impl Cursor {
             Some(Self {
                 file: file.to_owned(),
                 kind,
-                root,
+                root: Rc::new(root),
                 is_key,
                 is_alone: is_word(line.trim_start().trim_start_matches("- ")),
                 before,
@@ -67,10 +72,61 @@ impl Cursor {
         })
     }
 
+    /// A cursor at the end of each key and of each string of a file.
+    pub(crate) fn everywhere(file: &str, text: &str) -> Vec<Self> {
+        let Some((kind, root)) = FileKind::of_path(file).zip(recovery::parse(text).map(Rc::new)) else {
+            return Vec::new();
+        };
+        let cursor = |Key { span, text }: Key, route: &[usize], is_key: bool| Self {
+            file: file.to_owned(),
+            kind,
+            root: Rc::clone(&root),
+            is_key,
+            is_alone: false,
+            before: text,
+            after: String::new(),
+            offset: span.end,
+            route: route.to_vec(),
+        };
+
+        let mut all = Vec::new();
+        let mut pending = vec![(&*root, Vec::new())];
+        while let Some((node, route)) = pending.pop() {
+            all.extend(node.as_key().map(|string| cursor(string, &route, false)));
+
+            let entries = node.entries().iter().map(|(key, value)| (Some(key), value));
+            for (position, (key, value)) in
+                entries.chain(node.items().iter().map(|item| (None, item))).enumerate()
+            {
+                let route = [&route[..], &[position]].concat();
+                all.extend(key.map(|key| cursor(key.clone(), &route, true)));
+                pending.push((value, route));
+            }
+        }
+        all.sort_by_key(|cursor| cursor.offset);
+        all
+    }
+
+    /// The string at the cursor, or the value of its key.
+    pub(crate) fn node(&self) -> &Node {
+        self.route.iter().fold(&*self.root, |node, position| {
+            node.entries().get(*position).map_or_else(|| &node.items()[*position], |(_, value)| value)
+        })
+    }
+
+    /// The whole key or string at the cursor, without its quotes.
+    pub(crate) fn text(&self) -> Option<Key> {
+        let key = self.path().last().and_then(|(object, name)| object.key(name)).cloned();
+        let Key { span, text } = if self.is_key { key? } else { self.node().as_key()? };
+
+        let quote = usize::from(span.end - span.start == text.len() + 2);
+        Some(Key { span: Span { start: span.start + quote, end: span.end - quote }, text })
+    }
+
     /// Each object around the cursor, with the key that leads to it. Lists are left out.
     pub(crate) fn path(&self) -> Vec<(&Node, &str)> {
         let mut path = Vec::new();
-        let mut node = &self.root;
+        let mut node = &*self.root;
         for position in &self.route {
             node = match node.entries().get(*position) {
                 Some((key, value)) => {

@@ -6,10 +6,7 @@ use crate::schema::Schema;
 use cloudlysis_core::cel::{SOURCE_BYTES_MAX, Type};
 use cloudlysis_core::manifest::Scope;
 use cloudlysis_core::manifest::json_schema::FileKind;
-
-pub(crate) fn is_in_identifier(c: char) -> bool {
-    c.is_ascii_alphanumeric() || c == '_'
-}
+pub(crate) use cloudlysis_core::source::identifiers::is_in_identifier;
 
 /// What comes before the word at the cursor.
 pub(crate) enum Context<'c> {
@@ -55,12 +52,21 @@ impl<'c> Expression<'c> {
     }
 }
 
-fn is_expression(cursor: &Cursor) -> bool {
+pub(crate) fn is_expression(cursor: &Cursor) -> bool {
     let keys = cursor.keys();
     let is_function = keys.last().is_some_and(|key| key.ends_with(')'));
     let can_be = !cursor.is_key && cursor.kind != FileKind::Test && !cursor.is_in_variable();
+    // The JSON Schema does not describe the programs of a service.
+    let is_of_service = matches!(
+        keys[..],
+        ["services", _, "response" | "answer" | "callback", ref inside @ ..]
+            if matches!(inside, ["when"] | ["cases", "when"] | ["steps", _])
+    );
     can_be
-        && (cursor.before.starts_with('=') || is_function || Schema::at(cursor.kind, &keys).is_expression())
+        && (cursor.before.starts_with('=')
+            || is_function
+            || is_of_service
+            || Schema::at(cursor.kind, &keys).is_expression())
 }
 
 /// The chain of names, calls and indexes with which a text ends: `state.lines[0]` of `1 + state.lines[0]`.

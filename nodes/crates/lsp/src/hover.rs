@@ -37,17 +37,30 @@ pub(crate) fn definition(project: &mut Project, cursor: &Cursor) -> Option<Value
     (!symbols.is_empty()).then(|| symbols.iter().map(|symbol| location(&symbol.file, symbol.span)).collect())
 }
 
-pub(crate) fn hover(project: &mut Project, cursor: &Cursor) -> Option<Value> {
+pub(crate) fn hover(project: &mut Project, cursor: &Cursor, has_markdown: bool) -> Option<Value> {
     let expression = Expression::at(project, cursor);
     let (word, span) = cursor.word(if expression.is_some() { is_in_identifier } else { is_in_name });
 
-    let markdown = match (symbols_at(project, cursor, expression.as_ref()).first(), &expression) {
-        (Some(symbol), _) => verbatim(&of_symbol(project, symbol)),
-        (None, Some(expression)) => verbatim(&in_expression(cursor, expression, &word)?),
+    let content = match (symbols_at(project, cursor, expression.as_ref()).first(), &expression) {
+        (Some(symbol), _) => Content::Code(of_symbol(project, symbol)),
+        (None, Some(expression)) => Content::Code(in_expression(cursor, expression, &word)?),
         (None, None) => in_yaml(project, cursor, &word)?,
     };
+    let value = match content {
+        Content::Code(code) if has_markdown => verbatim(&code),
+        Content::Code(text) => text,
+        Content::Help(help) => help.to_owned(),
+    };
+
+    let kind = if has_markdown { "markdown" } else { "plaintext" };
     let range = Lines::of(project.text(&cursor.file)).range(span);
-    Some(json!({ "contents": { "kind": "markdown", "value": markdown }, "range": range }))
+    Some(json!({ "contents": { "kind": kind, "value": value }, "range": range }))
+}
+
+enum Content {
+    Code(String),
+    /// A description from the manual.
+    Help(&'static str),
 }
 
 /// A block of code, so that the text of a manifest cannot become a link or an image.
@@ -83,21 +96,21 @@ fn in_expression(
     Some(with_fields(word, &scope.type_of(&source)?.content()))
 }
 
-fn in_yaml(project: &mut Project, cursor: &Cursor, key: &str) -> Option<String> {
+fn in_yaml(project: &mut Project, cursor: &Cursor, key: &str) -> Option<Content> {
     let keys = cursor.keys();
     if let Some(container) = references::container(cursor, project.manifests()) {
         let (_, of) = container.value(&*project.app()?)?;
-        return Some(verbatim(&with_fields(key, &of.field(key))));
+        return Some(Content::Code(with_fields(key, &of.field(key))));
     }
 
     if !cursor.is_key {
-        return Schema::at(cursor.kind, &keys).description().map(str::to_owned);
+        return Schema::at(cursor.kind, &keys).description().map(Content::Help);
     }
 
     // A name that the author has chosen gets the help of its section.
     let own = Schema::at(cursor.kind, &[&keys[..], &[key]].concat());
     let of_section = Schema::at(cursor.kind, &keys).description().filter(|_| own.is_known());
-    own.description().or(of_section).map(str::to_owned)
+    own.description().or(of_section).map(Content::Help)
 }
 
 fn with_fields(name: &str, of: &Type) -> String {

@@ -5,6 +5,7 @@
 //! | diagnostics | the checks of `validate` | `project` |
 //! | keys and their help | the JSON Schema of manifests | `schema` |
 //! | names and their definitions | the files | `symbols`, `references` |
+//! | references, and the edits of a rename | the same, and the checks of `validate` | `occurrences`, `rename` |
 //! | fields and their types | the type checker | `expression` |
 //!
 //! A half-written file is repaired first (`recovery`). One thread does all the work, and requests come before diagnostics.
@@ -13,108 +14,137 @@ mod completion;
 mod cursor;
 mod expression;
 mod hover;
+mod occurrences;
 mod positions;
 mod project;
 mod recovery;
 mod references;
+mod rename;
 mod schema;
 mod server;
 mod symbols;
+mod transport;
 
-pub use server::Server;
+pub use server::{RequestError, Server};
 
 use cloudlysis_core::manifest::Overrides;
-use lsp_server::{Connection, ErrorCode, Message, Notification, Request, Response};
-use serde_json::json;
+use lsp_server::{ErrorCode, Message, Notification, Request};
+use serde_json::{Value, json};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
+use transport::Unreadable;
 
 /// Diagnostics wait this long for a request that belongs to the same keystroke.
 const QUIET: Duration = Duration::from_millis(20);
 /// How often an idle server looks for files that other programs have changed.
 const POLL_EVERY: Duration = Duration::from_secs(2);
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Starting,
+    Running,
+    ShutDown,
+}
+
 /// Serves one editor on standard input and output.
 ///
 /// # Errors
-/// If the editor does not follow the protocol.
+/// If the output is closed, or if the editor sends `exit` without `shutdown`.
 pub fn run(overrides: Overrides) -> io::Result<()> {
-    let (connection, threads) = Connection::stdio();
-    let capabilities = json!({
-        "textDocumentSync": { "openClose": true, "change": 1 },
-        "completionProvider": { "triggerCharacters": [".", "?"] },
-        "hoverProvider": true,
-        "definitionProvider": true,
-    });
-    connection.initialize(capabilities).map_err(io::Error::other)?;
-
-    serve(&connection, Server::new(overrides))?;
-    drop(connection);
-    threads.join()
-}
-
-fn serve(connection: &Connection, mut server: Server) -> io::Result<()> {
-    let send = |message: Message| connection.sender.send(message).map_err(io::Error::other);
+    let messages = read_in_thread();
+    let mut server = Server::new(overrides);
+    let mut phase = Phase::Starting;
     let mut timeout = POLL_EVERY;
 
     loop {
-        match connection.receiver.recv_timeout(timeout) {
-            Ok(Message::Request(request)) if request.method == "shutdown" => {
-                send(Response::new_ok(request.id, ()).into())?;
-                return wait_for_exit(connection);
+        match messages.recv_timeout(timeout) {
+            Ok(Ok(Message::Request(request))) => send(respond(&mut server, &mut phase, request))?,
+            Ok(Ok(Message::Notification(Notification { method, .. }))) if method == "exit" => {
+                return match phase {
+                    Phase::ShutDown => Ok(()),
+                    Phase::Starting | Phase::Running => {
+                        Err(io::Error::other("`exit` came without `shutdown`"))
+                    }
+                };
             }
-            Ok(Message::Request(request)) => send(respond(&mut server, request).into())?,
-            Ok(Message::Notification(Notification { method, .. })) if method == "exit" => {
-                return Err(io::Error::other("`exit` came without `shutdown`"));
-            }
-            Ok(Message::Notification(Notification { method, params })) => {
-                server.notify(&method, &params);
+            Ok(Ok(Message::Notification(Notification { method, params }))) if phase == Phase::Running => {
+                without_panic(|| server.notify(&method, &params));
                 timeout = QUIET;
             }
-            Ok(Message::Response(_)) => {}
-            Err(error) if error.is_disconnected() => return Ok(()),
-            Err(_) => {
-                publish_diagnostics(connection, &mut server)?;
+            Ok(Ok(Message::Notification(_) | Message::Response(_))) => {}
+            Ok(Err((code, reason))) => send(failure(&Value::Null, code, &reason))?,
+            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            Err(RecvTimeoutError::Timeout) => {
+                if phase == Phase::Running {
+                    publish_diagnostics(&mut server)?;
+                }
                 timeout = POLL_EVERY;
             }
         }
     }
 }
 
-fn publish_diagnostics(connection: &Connection, server: &mut Server) -> io::Result<()> {
-    for params in server.changed_diagnostics() {
-        let notification = Notification { method: "textDocument/publishDiagnostics".to_owned(), params };
-        connection.sender.send(notification.into()).map_err(io::Error::other)?;
+fn read_in_thread() -> Receiver<Result<Message, Unreadable>> {
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || {
+        let mut input = io::stdin().lock();
+        while let Ok(Some(message)) = transport::read(&mut input)
+            && sender.send(message).is_ok()
+        {}
+    });
+    receiver
+}
+
+fn send(mut message: Value) -> io::Result<()> {
+    message["jsonrpc"] = "2.0".into();
+    transport::write(&mut io::stdout().lock(), &message)
+}
+
+/// A fault in one file must not end the server. The log has the place of the panic.
+fn without_panic<T>(work: impl FnOnce() -> T) -> Option<T> {
+    catch_unwind(AssertUnwindSafe(work)).ok()
+}
+
+fn publish_diagnostics(server: &mut Server) -> io::Result<()> {
+    for params in without_panic(|| server.changed_diagnostics()).unwrap_or_default() {
+        send(json!({ "method": "textDocument/publishDiagnostics", "params": params }))?;
     }
     Ok(())
 }
 
-/// The connection ends after `exit`.
-fn wait_for_exit(connection: &Connection) -> io::Result<()> {
-    for message in &connection.receiver {
-        if let Message::Request(request) = message {
-            let refusal = Response::new_err(
-                request.id,
-                ErrorCode::InvalidRequest as i32,
-                "the server has shut down".to_owned(),
-            );
-            connection.sender.send(refusal.into()).map_err(io::Error::other)?;
-        }
-    }
-    Ok(())
+fn failure(id: &Value, code: ErrorCode, message: &str) -> Value {
+    json!({ "id": id, "error": { "code": code as i32, "message": message } })
 }
 
-fn respond(server: &mut Server, Request { id, method, params }: Request) -> Response {
-    match catch_unwind(AssertUnwindSafe(|| server.request(&method, &params))) {
-        Ok(Some(result)) => Response::new_ok(id, result),
-        Ok(None) => {
-            Response::new_err(id, ErrorCode::MethodNotFound as i32, format!("{method} is not supported"))
+fn respond(server: &mut Server, phase: &mut Phase, Request { id, method, params }: Request) -> Value {
+    let id = json!(id);
+    let result = match (*phase, method.as_str()) {
+        (Phase::Starting, "initialize") => {
+            *phase = Phase::Running;
+            Some(Ok(server.initialize(&params)))
         }
-        Err(_) => Response::new_err(
-            id,
-            ErrorCode::InternalError as i32,
-            "an internal error; the log has its place".to_owned(),
-        ),
+        (Phase::Starting, _) => {
+            return failure(&id, ErrorCode::ServerNotInitialized, "`initialize` must come first");
+        }
+        (Phase::Running, "initialize") => {
+            return failure(&id, ErrorCode::InvalidRequest, "the server is already initialized");
+        }
+        (Phase::Running, "shutdown") => {
+            *phase = Phase::ShutDown;
+            Some(Ok(Value::Null))
+        }
+        (Phase::Running, _) => without_panic(|| server.request(&method, &params)),
+        (Phase::ShutDown, _) => return failure(&id, ErrorCode::InvalidRequest, "the server has shut down"),
+    };
+
+    match result {
+        Some(Ok(result)) => json!({ "id": id, "result": result }),
+        Some(Err(RequestError::Unsupported)) => {
+            failure(&id, ErrorCode::MethodNotFound, &format!("{method} is not supported"))
+        }
+        Some(Err(RequestError::Refused(why))) => failure(&id, ErrorCode::RequestFailed, &why),
+        None => failure(&id, ErrorCode::InternalError, "an internal error; the log has its place"),
     }
 }

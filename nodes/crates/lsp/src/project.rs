@@ -11,10 +11,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use url::Url;
 
-/// Whether an application reads the file at this path.
+/// Whether an application reads the file at this path, or reports that it is in a subfolder.
 pub(crate) fn is_part(path: &str) -> bool {
     let is_json_test = is_test(path) && path.ends_with(".json");
-    (FileKind::of_path(path).is_some() && !is_json_test) || path.starts_with("schemas/")
+    let without_subfolders = path
+        .split_once('/')
+        .zip(path.rsplit_once('/'))
+        .map(|((folder, _), (_, name))| format!("{folder}/{name}"));
+    let is_manifest = FileKind::of_path(without_subfolders.as_deref().unwrap_or(path)).is_some();
+    (is_manifest && !is_json_test) || path.starts_with("schemas/")
+}
+
+fn is_in_subfolder(path: &str) -> bool {
+    FileKind::of_path(path).is_none() && !path.starts_with("schemas/")
 }
 
 fn is_test(path: &str) -> bool {
@@ -85,9 +94,14 @@ impl Project {
         &self.manifests
     }
 
+    /// Its manifests, tests and simulations.
+    pub(crate) fn files(&self) -> impl Iterator<Item = &SourceFile> {
+        self.manifests.iter().chain(&self.tests)
+    }
+
     /// Empty if there is no such file.
     pub(crate) fn text(&self, path: &str) -> &str {
-        self.manifests.iter().chain(&self.tests).find(|file| file.path == path).map_or("", |file| &file.text)
+        self.files().find(|file| file.path == path).map_or("", |file| &file.text)
     }
 
     /// Reads the folder again.
@@ -97,11 +111,13 @@ impl Project {
             Err(error) => (Vec::new(), diagnostics_of(&error)),
         };
         self.of_folder = of_folder;
+        self.report_open_files_in_subfolders();
 
         // Editors do not count a byte order mark.
         let saved = saved.iter().map(|file| (&file.path, file.text.trim_start_matches('\u{feff}')));
         let mut texts = BTreeMap::from_iter(saved);
-        texts.extend(self.open.iter().map(|(path, document)| (path, document.text.as_str())));
+        let open = self.open.iter().filter(|(path, _)| !is_in_subfolder(path));
+        texts.extend(open.map(|(path, document)| (path, document.text.as_str())));
 
         let files =
             texts.into_iter().map(|(path, text)| SourceFile { path: path.clone(), text: text.to_owned() });
@@ -117,17 +133,28 @@ impl Project {
         self.of_folder.iter().chain(&*self.findings.insert(findings)).cloned().collect()
     }
 
-    fn check(&mut self) -> Vec<Diagnostic> {
-        let (app, mut warnings) = match application::load_files(&self.manifests, &self.overrides) {
-            Ok(loaded) => loaded,
-            Err(error) => return diagnostics_of(&error),
-        };
-        let app = self.app.insert(Arc::new(app));
-        self.is_app_current = true;
+    /// `validate` reports the subfolder, which an editor cannot show.
+    fn report_open_files_in_subfolders(&mut self) {
+        for path in self.open.keys().filter(|path| is_in_subfolder(path)) {
+            let of_subfolder =
+                self.of_folder.iter().find(|finding| path.starts_with(&format!("{}/", finding.file)));
+            self.of_folder
+                .extend(of_subfolder.cloned().map(|finding| Diagnostic { file: path.clone(), ..finding }));
+        }
+    }
 
-        let errors = warnings.take_certain();
-        warnings.append(Diagnostics::of(Suite::check(app, &self.manifests, &self.tests), &self.tests));
-        errors.iter().flat_map(Diagnostics::iter).chain(warnings.iter()).cloned().collect()
+    fn check(&mut self) -> Vec<Diagnostic> {
+        let (app, findings) = check(&self.manifests, &self.tests, &self.overrides);
+        self.is_app_current |= app.is_some();
+        self.app = app.or(self.app.take());
+        findings
+    }
+
+    /// The findings that it would have with these files.
+    pub(crate) fn findings_with(&self, files: &[SourceFile]) -> Vec<Diagnostic> {
+        let (tests, manifests): (Vec<_>, Vec<_>) =
+            files.iter().cloned().partition(|file| is_test(&file.path));
+        check(&manifests, &tests, &self.overrides).1
     }
 
     /// The application, as far as it can be read.
@@ -144,6 +171,22 @@ impl Project {
         }
         self.app.clone()
     }
+}
+
+/// The application if it is valid, and the findings of `validate`.
+fn check(
+    manifests: &[SourceFile],
+    tests: &[SourceFile],
+    overrides: &Overrides,
+) -> (Option<Arc<App>>, Vec<Diagnostic>) {
+    let (app, mut warnings) = match application::load_files(manifests, overrides) {
+        Ok((app, warnings)) => (Arc::new(app), warnings),
+        Err(error) => return (None, diagnostics_of(&error)),
+    };
+
+    let errors = warnings.take_certain();
+    warnings.append(Diagnostics::of(Suite::check(&app, manifests, tests), tests));
+    (Some(app), errors.iter().flat_map(Diagnostics::iter).chain(warnings.iter()).cloned().collect())
 }
 
 fn diagnostics_of(error: &ApplicationError) -> Vec<Diagnostic> {

@@ -6,6 +6,7 @@ use crate::symbols::{self, Kind, Symbol};
 use FileKind::{Aggregate, Effect, Projection, Role, Saga, Schedule, Simulation, Test, Webhook};
 use cloudlysis_core::manifest::SourceFile;
 use cloudlysis_core::manifest::json_schema::FileKind;
+use cloudlysis_core::source::yaml::Key;
 
 #[derive(Clone, Copy)]
 enum Names<'c> {
@@ -19,6 +20,28 @@ enum Names<'c> {
 }
 
 impl Names<'_> {
+    /// The inverse of [`Self::spell`]. An outcome stands for its step, and an emitted event for the declared one.
+    fn parse(self, word: &Key) -> Option<(Kind, Option<String>, Key)> {
+        let (kind, owner, name) = match (self, &word.split('.')[..]) {
+            (Self::Files(kind), [name]) => (Kind::File(kind), None, name.clone()),
+            (Self::Of(Kind::Trigger, saga), [timer, fired]) if fired.text == "fired" => {
+                (Kind::Timer, saga, timer.clone())
+            }
+            (Self::Of(Kind::Trigger, saga), [step, _]) => (Kind::Step, saga, step.clone()),
+            (Self::Of(Kind::Emission, owner), [name]) => (Kind::Event, owner, name.clone()),
+            (Self::Of(Kind::Schema, owner), [name]) => (Kind::Command, owner, name.clone()),
+            (Self::Of(kind, owner), [name]) => (kind, owner, name.clone()),
+            (Self::Qualified(kind), [owner, name]) => {
+                return Some((kind, Some(owner.text.clone()), name.clone()));
+            }
+            (Self::Occurrences, [word, name]) if word.text == "schedule" => {
+                (Kind::File(Schedule), None, name.clone())
+            }
+            (Self::Files(_) | Self::Of(..) | Self::Qualified(_) | Self::Occurrences, _) => return None,
+        };
+        Some((kind, owner.map(str::to_owned), name))
+    }
+
     /// How a symbol is written there.
     fn spell(self, Symbol { kind, owner, name, .. }: &Symbol) -> Option<String> {
         match self {
@@ -46,6 +69,39 @@ pub(crate) fn at(cursor: &Cursor, files: &[SourceFile]) -> Vec<(String, Symbol)>
     spelled(&if cursor.is_key { as_key(cursor, &keys) } else { as_value(cursor, &keys) }, files)
 }
 
+/// The names that the key or the string at a cursor may have, each with its kind, and its owner if that is known.
+pub(crate) fn names_in(cursor: &Cursor) -> Vec<(Kind, Option<String>, Key)> {
+    let Some(text) = cursor.text() else { return Vec::new() };
+    let keys = cursor.keys();
+    let wanted = match (cursor.is_key, cursor.kind, &keys[..]) {
+        (true, FileKind::Definitions, []) | (true, _, ["define"]) => {
+            return vec![(Kind::Definition, Some(cursor.file.clone()), text.split('(').remove(0))];
+        }
+        (true, Aggregate, ["refusals"]) => vec![Names::Of(Kind::Refusal, cursor.owner())],
+        (true, ..) => as_key(cursor, &keys),
+        (false, kind, [title]) if *title == kind.as_str() => vec![Names::Files(kind)],
+        (false, ..) => as_value(cursor, &keys),
+    };
+
+    // A key can have several triggers. Tests write an id after a slash.
+    let words = if cursor.is_key { text.split(',') } else { vec![text] };
+    let words = words.iter().map(|word| word.split('/').remove(0));
+    words.flat_map(|word| Vec::from_iter(wanted.iter().filter_map(|names| names.parse(&word)))).collect()
+}
+
+/// The name that a step gets from the target at the cursor, if it has none of its own.
+pub(crate) fn default_name_in(cursor: &Cursor) -> Option<Key> {
+    let keys = cursor.keys();
+    let step = match keys[..] {
+        [.., "work" | "undo", "command" | "effect" | "saga"] => keys.len() - 1,
+        [.., "work" | "undo", "command" | "effect" | "saga", "name"] => keys.len() - 2,
+        _ => return None,
+    };
+
+    let is_step = cursor.kind == Saga && !cursor.is_key && Schema::at(Saga, &keys).is_known();
+    cursor.text().filter(|_| is_step && cursor.path()[step].0.field("name").is_none())?.split('.').pop()
+}
+
 /// The constants and functions for the expression at the cursor.
 pub(crate) fn definitions(cursor: &Cursor, files: &[SourceFile]) -> Vec<(String, Symbol)> {
     let own = files.iter().filter(|file| file.path == cursor.file);
@@ -66,6 +122,7 @@ pub(crate) fn container(cursor: &Cursor, files: &[SourceFile]) -> Option<Symbol>
         }
         (Role, ["views", view, "hide"]) => find(&[Names::Files(Projection)], view),
         _ if !cursor.is_key => None,
+        (Aggregate, ["commands", _, "payload"]) => None,
         (_, [above @ .., "payload"]) => ["type", "command", "event", "signal", "effect", "name"]
             .into_iter()
             .find_map(|field| find(&as_value(cursor, &[above, &[field]].concat()), cursor.sibling(field)?)),
@@ -87,7 +144,8 @@ fn as_key<'c>(cursor: &'c Cursor, keys: &[&str]) -> Vec<Names<'c>> {
         (Aggregate, ["events"]) => own(Kind::Emission),
         (Aggregate, ["schemas", "commands"]) => own(Kind::Command),
         (Aggregate, ["schemas", "events"]) => own(Kind::Event),
-        (Projection, ["on"]) | (Saga, ["correlate"]) => Names::Qualified(Kind::Event),
+        (Projection, ["on"]) => Names::Qualified(Kind::Event),
+        (Saga, ["correlate"]) => return vec![Names::Files(Aggregate), Names::Qualified(Kind::Event)],
         (Saga, ["on_event"]) => {
             return vec![own(Kind::Trigger), Names::Qualified(Kind::Event), Names::Occurrences];
         }
@@ -98,7 +156,10 @@ fn as_key<'c>(cursor: &'c Cursor, keys: &[&str]) -> Vec<Names<'c>> {
         (Role, ["views"]) | (Test, [.., "then", "views"]) => Names::Files(Projection),
         (Test, [.., "then", "state"]) => Names::Files(Aggregate),
         (Test, [.., "then", "sagas"]) => Names::Files(Saga),
-        (Test | Simulation, ["effects" | "services"] | [.., "respond"]) => Names::Files(Effect),
+        (Test | Simulation, ["effects" | "services"]) => Names::Files(Effect),
+        (Test | Simulation, [.., "respond"]) if Schema::at(cursor.kind, keys).is_known() => {
+            Names::Files(Effect)
+        }
         _ => return Vec::new(),
     }]
 }
@@ -115,6 +176,11 @@ fn as_value<'c>(cursor: &'c Cursor, keys: &[&str]) -> Vec<Names<'c>> {
     vec![match (cursor.kind, keys) {
         (Aggregate, [.., "events", "type"] | ["retention", "after"]) => own(Kind::Event),
         (Aggregate, ["retention", "command"]) => own(Kind::Command),
+        (Aggregate, ["commands", _, "refuse_if"]) => own(Kind::Refusal),
+        (Saga, [.., "work" | "undo" | "asks", "name"]) => own(Kind::Step),
+        (Saga, [.., "work" | "undo", "command"]) => Names::Qualified(Kind::Command),
+        (Saga, [.., "work" | "undo", "effect"]) => Names::Files(Effect),
+        (Saga, [.., "work" | "undo", "saga"]) => Names::Files(Saga),
         (Saga, ["starts_on"]) => return vec![Names::Qualified(Kind::Event), Names::Occurrences],
         (Saga, [.., "cancel"] | [.., "timers", "name"]) => own(Kind::Timer),
         (Test | Simulation, [.., "command"]) => Names::Qualified(Kind::Command),
@@ -124,7 +190,11 @@ fn as_value<'c>(cursor: &'c Cursor, keys: &[&str]) -> Vec<Names<'c>> {
         (Test | Simulation, [.., "as", "roles" | "role"]) => Names::Files(Role),
         (Test, [.., "schedule"]) => Names::Files(Schedule),
         (Test, [.., "timers"]) => Names::Of(Kind::Timer, None),
-        (Test, [.., "work", "name"]) => Names::Of(Kind::Step, None),
+        (Test, [.., "work", "name"]) => {
+            Names::Of(Kind::Step, cursor.sibling("saga").and_then(|saga| saga.split('/').next()))
+        }
+        (Test, [.., "work", "read"]) => return vec![Names::Files(Aggregate), Names::Files(Projection)],
+        (Simulation, ["allow", "kept"]) => return [Aggregate, Projection, Saga].map(Names::Files).into(),
         (_, [.., "aggregate"]) => Names::Files(Aggregate),
         (_, [.., "command", "name"]) => Names::Of(Kind::Command, cursor.sibling("aggregate")),
         (_, [.., "signal", "name"]) => Names::Of(Kind::Signal, cursor.sibling("saga")),

@@ -3,7 +3,7 @@
 use crate::cursor::Cursor;
 use crate::positions::Lines;
 use crate::project::{Project, is_part};
-use crate::{completion, hover};
+use crate::{completion, hover, occurrences, rename};
 use cloudlysis_core::manifest::{Diagnostic, Overrides};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -17,26 +17,53 @@ pub struct Server {
     projects: BTreeMap<PathBuf, Project>,
     /// The diagnostics that the editor has, by URI.
     published: BTreeMap<String, Vec<Value>>,
+    /// Whether the editor shows Markdown in a hover.
+    has_markdown: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RequestError {
+    Unsupported,
+    /// With the reason, for the user.
+    Refused(String),
 }
 
 impl Server {
     #[must_use]
     pub const fn new(overrides: Overrides) -> Self {
-        Self { overrides, projects: BTreeMap::new(), published: BTreeMap::new() }
+        Self { overrides, projects: BTreeMap::new(), published: BTreeMap::new(), has_markdown: false }
+    }
+
+    /// The result of the request `initialize`.
+    pub fn initialize(&mut self, params: &Value) -> Value {
+        let of_editor = &params["capabilities"]["textDocument"];
+        let formats = of_editor["hover"]["contentFormat"].as_array();
+        self.has_markdown = formats.is_some_and(|formats| formats.contains(&json!("markdown")));
+
+        let can_prepare = of_editor["rename"]["prepareSupport"] == true;
+        json!({ "capabilities": {
+            "textDocumentSync": { "openClose": true, "change": 1 },
+            "completionProvider": { "triggerCharacters": [".", "?"] },
+            "hoverProvider": true,
+            "definitionProvider": true,
+            "referencesProvider": true,
+            "renameProvider": if can_prepare { json!({ "prepareProvider": true }) } else { json!(true) },
+        } })
     }
 
     /// The possible application of a document, and its path in there.
     fn locate(&mut self, uri: &Value) -> Option<(&mut Project, String)> {
-        let file = Url::parse(uri.as_str()?).ok()?.to_file_path().ok()?;
+        // Editors open an earlier revision of a file under another scheme, such as `git:`.
+        let file =
+            Url::parse(uri.as_str()?).ok().filter(|url| url.scheme() == "file")?.to_file_path().ok()?;
         let places = file
             .ancestors()
             .skip(1)
-            .take(2)
             .filter_map(|folder| Some((folder, file.strip_prefix(folder).ok()?.to_str()?)));
         // `sagas/app.yaml` could be either.
         let (folder, path) = places
             .filter(|(_, path)| is_part(path))
-            .max_by_key(|(folder, _)| folder.join("app.yaml").exists())?;
+            .min_by_key(|(folder, _)| !folder.join("app.yaml").exists())?;
 
         let project = self
             .projects
@@ -64,22 +91,41 @@ impl Server {
         }
     }
 
-    /// `None` if the method is not supported.
-    pub fn request(&mut self, method: &str, params: &Value) -> Option<Value> {
-        let respond = match method {
-            "textDocument/completion" => completion::complete,
-            "textDocument/hover" => hover::hover,
-            "textDocument/definition" => hover::definition,
-            _ => return None,
-        };
+    /// # Errors
+    /// If the method is not supported, or if a rename is refused.
+    pub fn request(&mut self, method: &str, params: &Value) -> Result<Value, RequestError> {
+        const METHODS: [&str; 6] =
+            ["completion", "hover", "definition", "references", "prepareRename", "rename"];
+        let method = method.strip_prefix("textDocument/").filter(|method| METHODS.contains(method));
+        let method = method.ok_or(RequestError::Unsupported)?;
 
-        let result = self.locate(&params["textDocument"]["uri"]).and_then(|(project, path)| {
-            project.is_application().then(|| project.refresh())?;
-            let text = project.text(&path);
-            let cursor = Cursor::at(&path, text, Lines::of(text).offset(&params["position"])?)?;
-            respond(project, &cursor)
-        });
-        Some(result.unwrap_or_default())
+        let has_markdown = self.has_markdown;
+        let Some((project, path, offset)) = self.position_in(params) else { return Ok(Value::Null) };
+        let cursor = |project: &Project| Cursor::at(&path, project.text(&path), offset);
+
+        let result = match method {
+            "completion" => cursor(project).and_then(|cursor| completion::complete(project, &cursor)),
+            "hover" => cursor(project).and_then(|cursor| hover::hover(project, &cursor, has_markdown)),
+            "definition" => cursor(project).and_then(|cursor| hover::definition(project, &cursor)),
+            "references" => {
+                occurrences::find(project, &path, offset, params["context"]["includeDeclaration"] != false)
+            }
+            "prepareRename" => Some(rename::prepare(project, &path, offset).map_err(RequestError::Refused)?),
+            _ => {
+                let name = params["newName"].as_str().unwrap_or_default();
+                Some(rename::rename(project, &path, offset, name).map_err(RequestError::Refused)?)
+            }
+        };
+        Ok(result.unwrap_or_default())
+    }
+
+    /// The application, the file and the offset that a request is about.
+    fn position_in(&mut self, params: &Value) -> Option<(&mut Project, String, usize)> {
+        let (project, path) = self.locate(&params["textDocument"]["uri"])?;
+        project.is_application().then(|| project.refresh())?;
+
+        let offset = Lines::of(project.text(&path)).offset(&params["position"])?;
+        Some((project, path, offset))
     }
 
     /// The parameters of `publishDiagnostics` for each file whose diagnostics have changed since the last call.

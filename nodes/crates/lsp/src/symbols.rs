@@ -4,6 +4,7 @@ use crate::recovery;
 use cloudlysis_core::cel::Type;
 use cloudlysis_core::manifest::json_schema::FileKind;
 use cloudlysis_core::manifest::{App, SourceFile, Subject, WorkOutcome};
+use cloudlysis_core::source::shorthand;
 use cloudlysis_core::source::yaml::{Node, Span};
 use cloudlysis_core::wire::id::Name;
 
@@ -21,10 +22,21 @@ pub(crate) enum Kind {
     /// A constant or a function.
     Definition,
     Variable,
+    /// An entry of `refusals`.
+    Refusal,
     /// An event in the result of a command.
     Emission,
     /// The schema of a command.
     Schema,
+}
+
+/// What a name stands for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Entity {
+    pub(crate) kind: Kind,
+    /// The aggregate or the saga, or the file of a definition. It is empty for what a whole file defines.
+    pub(crate) owner: String,
+    pub(crate) name: String,
 }
 
 #[derive(Clone, Debug)]
@@ -50,10 +62,24 @@ impl Symbol {
             Kind::Trigger => "trigger",
             Kind::Definition => "definition",
             Kind::Variable => "variable",
+            Kind::Refusal => "refusal",
             Kind::Emission => "event",
             Kind::Schema => "command",
         };
         format!("{word} in {}", self.file)
+    }
+
+    /// `None` if it only repeats a name that is defined elsewhere.
+    pub(crate) fn entity(&self) -> Option<Entity> {
+        let owner = match self.kind {
+            Kind::Emission | Kind::Schema | Kind::Trigger => return None,
+            Kind::File(_) | Kind::Variable => "",
+            Kind::Definition => &self.file,
+            Kind::Command | Kind::Event | Kind::Signal | Kind::Step | Kind::Timer | Kind::Refusal => {
+                &self.owner
+            }
+        };
+        Some(Entity { kind: self.kind, owner: owner.to_owned(), name: self.name.clone() })
     }
 
     /// What it carries: `state`, `row` or `payload`, and the type of that.
@@ -68,7 +94,13 @@ impl Symbol {
             Kind::Command | Kind::Schema => ("payload", Subject::Command(owner, name)),
             Kind::Event | Kind::Emission => ("payload", Subject::Event(owner, name)),
             Kind::Signal => ("payload", Subject::Signal(owner, name)),
-            Kind::File(_) | Kind::Step | Kind::Timer | Kind::Trigger | Kind::Definition | Kind::Variable => {
+            Kind::File(_)
+            | Kind::Step
+            | Kind::Timer
+            | Kind::Trigger
+            | Kind::Definition
+            | Kind::Variable
+            | Kind::Refusal => {
                 return None;
             }
         };
@@ -82,7 +114,9 @@ pub(crate) fn of_files(files: &[SourceFile]) -> Vec<Symbol> {
 
 fn of_file(file: &SourceFile) -> Option<Vec<Symbol>> {
     let kind = FileKind::of_path(&file.path)?;
-    let root = recovery::parse(&file.text)?;
+    let written = recovery::parse(&file.text)?;
+    let mut root = written.clone();
+    shorthand::expand(&file.path, &mut root);
     let title = root.field(kind.as_str()).and_then(|node| Some((node.as_text()?, node.span)));
 
     let mut table = Table { file: &file.path, owner: title.unwrap_or_default().0, symbols: Vec::new() };
@@ -98,15 +132,16 @@ fn of_file(file: &SourceFile) -> Option<Vec<Symbol>> {
     if kind == FileKind::Aggregate {
         table.add_keys(Kind::Command, root.field("commands"), "");
         table.add_keys(Kind::Event, root.field("events"), "");
-        table.add_keys(Kind::Schema, recovery::command_schemas(&root), "");
+        table.add_keys(Kind::Refusal, written.field("refusals"), "");
+        table.add_keys(Kind::Schema, recovery::command_schemas(&written), "");
         recovery::emitted_events(&root).for_each(|event| table.add_with_triggers(Kind::Emission, event, []));
     } else if kind == FileKind::App {
         table.add_keys(Kind::Variable, root.field("vars"), "");
     } else if kind == FileKind::Saga {
         table.add_keys(Kind::Signal, root.field("on_event"), "signal.");
-        let reactions = root.field("on_event").map(Node::entries).unwrap_or_default();
-        reactions
-            .iter()
+        let sections = ["on_event", "compensation"].into_iter().filter_map(|section| root.field(section));
+        sections
+            .flat_map(Node::entries)
             .map(|(_, program)| program)
             .chain(root.field("migrate"))
             .flat_map(recovery::cases_of)

@@ -128,7 +128,7 @@ impl Usage {
         let bucket = self
             .buckets
             .entry(key)
-            .or_insert_with(|| Bucket::full(Rate { per_second, burst: per_second }, now));
+            .or_insert_with(|| Bucket::full(Rate::per_second(per_second, per_second), now));
 
         if bucket.opens_at() > now {
             let detail = format!("the tenant may send {per_second} such requests a second; nothing was done");

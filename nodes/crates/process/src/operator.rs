@@ -12,7 +12,9 @@ use cloudlysis_core::dead_letters::operate as dead_letters;
 use cloudlysis_core::effect::operate as effect;
 use cloudlysis_core::operator::Refusal;
 use cloudlysis_core::runner::Input;
-use cloudlysis_core::runner::operate::{NO_TICKET, Operation, OperationResult, Replay, Responded, Restart};
+use cloudlysis_core::runner::operate::{
+    NO_TICKET, Operation, OperationResult, Replay, Responded, Restart, RestartFrom,
+};
 use cloudlysis_core::{batch, projection, saga, schedules};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -107,7 +109,11 @@ fn log(responded: &Responded, caller: Option<String>) {
         Operation::Restart(restart) => {
             let saga::Restart { tenant, saga, correlation, reason, dry_run, .. } = &restart.instance;
             let verb = if *dry_run { "restart (dry run)" } else { "restart" };
-            (format!("{saga} {correlation}"), Some(tenant), verb, Some(reason))
+            let subject = match &restart.from {
+                RestartFrom::FirstEvent { .. } => format!("{saga} {correlation}"),
+                RestartFrom::Step(from) => format!("{saga} {correlation} from {}", from.request),
+            };
+            (subject, Some(tenant), verb, Some(reason))
         }
         Operation::Replay(replay) => {
             let Replay { saga, message, stream_seq, dry_run, reason, .. } = &**replay;
@@ -376,10 +382,8 @@ mod tests {
     fn done() -> OperationResult {
         OperationResult::Saga(InstanceAfterCommand {
             status: "running",
-            paused: false,
             changed: true,
-            released: 0,
-            asks: Vec::new(),
+            ..InstanceAfterCommand::default()
         })
     }
 

@@ -18,6 +18,9 @@ pub(crate) fn repair_store(partition: &str, store: &mut HeedStore, halt: &Halt) 
         }
 
         // A full disk needs no repair here: the next recovery tries again. The other errors are not recoverable.
-        Halt::Store(StoreError::DiskFull) | Halt::Corrupt { .. } | Halt::Broken(_) | Halt::Fenced(_) => {}
+        Halt::Store(StoreError::DiskFull | StoreError::Busy)
+        | Halt::Corrupt { .. }
+        | Halt::Broken(_)
+        | Halt::Fenced(_) => {}
     }
 }

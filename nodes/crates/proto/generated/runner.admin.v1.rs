@@ -243,6 +243,12 @@ pub struct Selection {
     /// The first ten of these steps.
     #[prost(message, repeated, tag = "18")]
     pub by_hand_first: ::prost::alloc::vec::Vec<StepByHand>,
+    /// Commands and other outgoing messages that were sent again, and have no result yet.
+    #[prost(uint64, tag = "19")]
+    pub in_flight: u64,
+    /// Those that are dead letters again. Their keys count as failed.
+    #[prost(uint64, tag = "20")]
+    pub returned: u64,
     #[prost(oneof = "selection::Doing", tags = "5, 6, 7, 8")]
     pub doing: ::core::option::Option<selection::Doing>,
 }
@@ -1348,8 +1354,27 @@ pub struct RestartSagaRequest {
     /// Change nothing, and only report what would happen.
     #[prost(bool, tag = "4")]
     pub dry_run: bool,
+    /// The step from which it restarts, such as `send`, or `think:30` for one of several requests. Earlier results are kept. If
+    /// it is absent, the instance restarts with its first event.
+    #[prost(string, optional, tag = "5")]
+    pub from: ::core::option::Option<::prost::alloc::string::String>,
+    /// With `from`: the names of the leftovers that the caller accepts. Any other leftover refuses the restart.
+    #[prost(string, repeated, tag = "6")]
+    pub despite: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// What a restart may do twice, or leaves out.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Leftover {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The rest of a sentence that begins with the name.
+    #[prost(string, tag = "2")]
+    pub detail: ::prost::alloc::string::String,
+    /// False if the restart is refused because of it.
+    #[prost(bool, tag = "3")]
+    pub accepted: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RestartSagaResponse {
     /// One of the values of `ListedSaga.status`.
     #[prost(string, tag = "1")]
@@ -1360,6 +1385,11 @@ pub struct RestartSagaResponse {
     /// The names of the work items and timers that the instance requests first. For a dry run, those that it would request.
     #[prost(string, repeated, tag = "3")]
     pub asks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The outcomes, events and signals that a restart from a step keeps.
+    #[prost(string, repeated, tag = "4")]
+    pub keeps: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "5")]
+    pub leftovers: ::prost::alloc::vec::Vec<Leftover>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplaySagaRequest {
@@ -2228,7 +2258,7 @@ pub mod runner_admin_client {
                 .insert(GrpcMethod::new("runner.admin.v1.RunnerAdmin", "MigrateSaga"));
             self.inner.unary(req, path, codec).await
         }
-        /// A finished instance starts again with its first event, and requests all its work again. Nothing is compensated.
+        /// A finished instance starts again, with its first event or from one of its steps. Nothing is compensated.
         pub async fn restart_saga(
             &mut self,
             request: impl tonic::IntoRequest<super::RestartSagaRequest>,
@@ -3054,7 +3084,7 @@ pub mod runner_admin_server {
             tonic::Response<super::ChangeSagaResponse>,
             tonic::Status,
         >;
-        /// A finished instance starts again with its first event, and requests all its work again. Nothing is compensated.
+        /// A finished instance starts again, with its first event or from one of its steps. Nothing is compensated.
         async fn restart_saga(
             &self,
             request: tonic::Request<super::RestartSagaRequest>,

@@ -1,7 +1,8 @@
 //! The manifests of an application as text: finds the line of a program, a case or a step.
 
 use cloudlysis_core::manifest::{Diagnostic, SourceFile};
-use cloudlysis_core::source::yaml::{self, Node, Span, Yaml};
+use cloudlysis_core::source::shorthand;
+use cloudlysis_core::source::yaml::{Node, Span, Yaml};
 use cloudlysis_core::wire::id::Name;
 use std::fmt;
 
@@ -50,7 +51,7 @@ impl Sources {
         let manifest = |source: &SourceFile| {
             // The folder names the kind: `sagas/order.yaml` is a `saga`. That field holds its name.
             let kind = source.path.split_once('/')?.0.strip_suffix('s')?;
-            let root = yaml::parse(&source.path, &source.text).ok()?;
+            let root = shorthand::parse(&source.path, &source.text)?;
             let name = Name::parse(root.field(kind)?.to_json().as_str()?).ok()?;
             Some(Manifest { kind: kind.to_owned(), name, source: source.clone(), root })
         };

@@ -2,18 +2,13 @@
 aggregate: task
 initial_state: { status: none }
 
-schemas:
-  commands:
-    add:
-      type: object
-      required: [title]
-      properties: { title: { type: string, minLength: 1 } }
-
 commands:
   add:
-    - when: state.status != 'none'
-      refusal: { code: exists, message: the task exists already }
-    - events: [{ type: added, payload: { title: = command.payload.title } }]
+    payload: { title: { type: string, minLength: 1 } }
+    cases:
+      - when: state.status != 'none'
+        refusal: { code: exists, message: the task exists already }
+      - events: [{ type: added, payload: { title: = command.payload.title } }]
   finish:
     - when: state.status != 'open'
       refusal: { code: not_open, message: the task is not open }

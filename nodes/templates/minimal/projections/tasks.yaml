@@ -1,9 +1,6 @@
 # One row for each task.
 projection: tasks
+view_id: event.aggregate_id
 on:
-  task.added:
-    view_id: event.aggregate_id
-    project: { view: { title: = event.payload.title, status: open } }
-  task.finished:
-    view_id: event.aggregate_id
-    project: { set: { status: finished } }
+  task.added: { view: { title: = event.payload.title, status: open } }
+  task.finished: { set: { status: finished } }

@@ -2,29 +2,27 @@
 aggregate: payment
 initial_state: { status: none }
 
-schemas:
-  commands:
-    request:
-      type: object
-      required: [amount, card]
-      properties:
-        amount: { type: string, pattern: '^[0-9]{1,9}\.[0-9]{2}$' }
-        card: { type: string }
-    fail: { type: object, required: [reason], properties: { reason: { type: string } } }
+refusals:
+  not_authorised:
+    when: state.status != 'authorised'
+    refusal: { code: not_authorised, message: "= 'the payment is ' + state.status" }
 
 commands:
   request:
-    - when: state.status != 'none'
-      refusal: { code: exists, message: "= 'the payment is ' + state.status" }
-    - events:
-        - type: requested
-          payload: { amount: = command.payload.amount, card: = command.payload.card }
+    payload:
+      amount: { type: string, pattern: '^[0-9]{1,9}\.[0-9]{2}$' }
+      card: string
+    cases:
+      - when: state.status != 'none'
+        refusal: { code: exists, message: "= 'the payment is ' + state.status" }
+      - events:
+          - type: requested
+            payload: { amount: = command.payload.amount, card: = command.payload.card }
 
   # By the shop, when the goods are sent.
   capture:
-    - when: state.status != 'authorised'
-      refusal: { code: not_authorised, message: "= 'the payment is ' + state.status" }
-    - events: [{ type: capture_requested }]
+    refuse_if: [not_authorised]
+    events: [{ type: capture_requested }]
 
   # The other commands are for the saga.
   authorise:
@@ -32,11 +30,11 @@ commands:
   settle:
     events: [{ type: captured }]
   fail:
+    payload: { reason: string }
     events: [{ type: failed, payload: { reason: = command.payload.reason } }]
   release:
-    - when: state.status != 'authorised'
-      refusal: { code: not_authorised, message: "= 'the payment is ' + state.status" }
-    - events: [{ type: released }]
+    refuse_if: [not_authorised]
+    events: [{ type: released }]
 
 events:
   requested: { set: { status: requested } }

@@ -1,12 +1,7 @@
 # One row for each order.
 projection: orders
+view_id: event.aggregate_id
 on:
-  order.placed:
-    view_id: event.aggregate_id
-    project: { view: { status: placed, cents: = event.payload.cents } }
-  order.paid:
-    view_id: event.aggregate_id
-    project: { set: { status: paid } }
-  order.cancelled:
-    view_id: event.aggregate_id
-    project: { set: { status: cancelled, reason: = event.payload.reason } }
+  order.placed: { view: { status: placed, cents: = event.payload.cents } }
+  order.paid: { set: { status: paid } }
+  order.cancelled: { set: { status: cancelled, reason: = event.payload.reason } }

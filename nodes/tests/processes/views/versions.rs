@@ -74,7 +74,7 @@ pub(crate) async fn queries_go_on_while_versions_change_and_replicas_are_killed(
     let file = app.join("projections/order_summary.yaml");
     let changed = std::fs::read_to_string(&file)
         .expect("a file")
-        .replace("status: placed", "status: placed\n        new: true");
+        .replace("status: placed", "status: placed\n      new: true");
     std::fs::write(file, changed + "promote: manual\n").expect("written");
 
     let more_orders = async || {

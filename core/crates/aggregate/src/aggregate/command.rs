@@ -370,10 +370,10 @@ impl Aggregate {
 
         if let Decision::Accepted { events, .. } = &decision {
             for event in events.iter().filter(|event| !event.is_erasure()) {
-                // A program can put a personal value into any field.
+                // A computed type can be a former name. A program can put a personal value into any field.
                 let errors = schemas
                     .events
-                    .get(&event.kind)
+                    .get(definition.renamed.get(&event.kind).unwrap_or(&event.kind))
                     .map(|schema| schema.errors_hiding(&event.payload, &|_| definition.hides_values));
                 if let Some(errors) = errors.filter(|errors| !errors.is_empty()) {
                     let detail = Refusal::invalid_payload(errors).message;

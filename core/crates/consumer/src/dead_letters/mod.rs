@@ -106,6 +106,8 @@ pub struct DeadLetters {
     messages: u64,
     keys: u64,
     selections: BTreeMap<SelectionId, Selection>,
+    /// The released entries of the outbox that have no result yet, by their positions there.
+    in_flight: BTreeMap<u64, SelectionId>,
     /// When the next messages may be released.
     next_burst_at: Option<Mono>,
     dead_letters_max: u64,
@@ -137,6 +139,7 @@ impl DeadLetters {
             messages,
             keys,
             selections: Self::selections(txn)?,
+            in_flight: BTreeMap::new(),
             next_burst_at: None,
             dead_letters_max,
             faults,

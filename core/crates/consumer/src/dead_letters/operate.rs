@@ -228,6 +228,8 @@ impl DeadLetters {
             failed: 0,
             given_back: 0,
             applied: 0,
+            in_flight: 0,
+            returned: 0,
             superseded: 0,
             discarded: 0,
             by_hand: 0,

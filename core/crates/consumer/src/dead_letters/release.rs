@@ -11,7 +11,7 @@
 //! always applied as usual, because the decision of the operator may have caused them.
 //!
 //! A lane of the outbox is released as a whole, in one turn. If an entry fails again, it becomes a dead letter again,
-//! and so do the later entries of the lane.
+//! and so do the later entries of the lane. Its selection may have ended by then, so it counts them as in flight first.
 
 use super::registry::{faults, marks};
 use super::rows::{Edited, GroupRow, KeyRow, MessageRow};
@@ -132,6 +132,17 @@ pub enum ReleaseResult {
     Superseded,
 }
 
+/// What has become of a released entry of the outbox.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Resent {
+    /// Its receiver has given a definite response.
+    Ended,
+    /// It is a dead letter again, and blocks its lane.
+    Failed,
+    /// It is a dead letter again, because an earlier entry of its lane has failed.
+    BehindFailed,
+}
+
 impl DeadLetters {
     /// The oldest selection whose messages are being replayed or discarded.
     fn current_selection(&self) -> Option<(SelectionId, &Selection)> {
@@ -231,10 +242,35 @@ impl DeadLetters {
         remove_from_group(&row.group, 1, row.messages, cx)?;
         cx.delete(Table::DeadLetterKey, &key.0);
 
-        selection.applied += row.messages;
+        self.in_flight.extend(all.iter().map(|message| (message.stream_seq, *id)));
+        selection.in_flight += row.messages;
         selection.released += 1;
         self.finish_key(now, *id, key, selection, cx);
         Ok(all)
+    }
+
+    /// Records how an entry of the outbox has ended, if a selection has released it.
+    pub fn record_resent<I, O>(&mut self, position: u64, result: Resent, cx: &mut Cx<'_, I, O>) {
+        let Some(id) = self.in_flight.remove(&position) else { return };
+        // An old selection is removed when there are too many.
+        let Some(mut selection) =
+            self.selections.get(&id).filter(|selection| selection.in_flight > 0).cloned()
+        else {
+            return;
+        };
+
+        selection.in_flight -= 1;
+        match result {
+            Resent::Ended => selection.applied += 1,
+            Resent::BehindFailed => selection.returned += 1,
+            Resent::Failed => {
+                selection.returned += 1;
+                let keys = selection.released.min(1);
+                selection.released -= keys;
+                selection.failed += keys;
+            }
+        }
+        self.store_selection(id, selection, cx);
     }
 
     /// Records the result for a message, and updates the selection. Returns whether the key is no longer blocked.

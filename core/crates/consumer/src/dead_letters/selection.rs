@@ -144,6 +144,12 @@ pub struct Selection {
     /// Keys that were given back unchanged.
     pub given_back: u64,
     pub applied: u64,
+    /// Messages of the outbox that were sent again, and have no result yet. After a restart, they stay counted here.
+    #[serde(default)]
+    pub in_flight: u64,
+    /// Messages of the outbox that were sent again, and are dead letters again. Their keys count as failed.
+    #[serde(default)]
+    pub returned: u64,
     /// Messages that were removed because their instance has finished or their view is gone.
     pub superseded: u64,
     pub discarded: u64,

@@ -11,6 +11,7 @@ use super::{Arrival, Effects, Ended, Output, RESULTS_MAX, State, keys};
 use crate::retention::{self, FinishedKind};
 use cloudlysis_machine::cx::Cx;
 use cloudlysis_machine::halt::Halt;
+use cloudlysis_machine::json::size_above;
 use cloudlysis_machine::outcome::Outcome;
 use cloudlysis_machine::store::Table;
 use cloudlysis_machine::time::{Mono, Now};
@@ -132,7 +133,17 @@ impl Effects {
     pub(super) fn hand_to_operator<I>(&mut self, mut entry: Entry, reason: &str, cx: &mut Cx<'_, I, Output>) {
         cx.mark(marks::EFFECT_NEEDS_ATTENTION);
         self.count_interrupted(&mut entry.row);
+
+        // Injected fault: the job stays among the holders of slots.
+        let kept_slot = self.config.faults.has(faults::JOB_PARKED_KEEPS_SLOT).then(|| entry.slot_key());
         self.close(&mut entry, cx);
+        kept_slot.flatten().inspect(|key| cx.put(Table::Job, key, &entry.key));
+        self.park(entry, reason, cx);
+    }
+
+    /// Writes the row of an effect that is in no index of open effects, as one that needs attention.
+    pub(super) fn park<I>(&mut self, mut entry: Entry, reason: &str, cx: &mut Cx<'_, I, Output>) {
+        entry.row.body_lost = false;
         entry.row.phase = Phase::NeedsAttention { reason: reason.to_owned() };
         entry.write(cx);
         cx.put(Table::EffectNeedsAttention, &entry.key, b"");
@@ -177,6 +188,12 @@ impl Effects {
     ) -> Ended {
         let earlier_definition = self.has_earlier_definition(&entry.row);
 
+        let is_too_large = size_above(&payload, PAYLOAD_BYTES_MAX).is_some();
+        let payload = if is_too_large { Value::Null } else { payload };
+        entry.row.body_lost |= is_too_large;
+        // Injected fault: the loss is not recorded.
+        entry.row.body_lost &= !self.config.faults.has(faults::EFFECT_HIDES_LOST_BODY);
+
         // A settled row does not keep its call. The result takes from it the saga and the way back.
         let call = entry.row.call.take();
         entry.row.phase = Phase::Settled { outcome };
@@ -186,11 +203,6 @@ impl Effects {
         }
 
         let Entry { tenant, command_id, row, .. } = entry;
-        let payload = if let Some(size) = cloudlysis_machine::json::size_above(&payload, PAYLOAD_BYTES_MAX) {
-            json!({ "truncated": true, "bytes": size, "note": "the response was too large" })
-        } else {
-            payload
-        };
         let (saga, context, arrival) = match call {
             Some(call) => (call.saga, call.context, call.arrival),
             None => (
@@ -208,6 +220,7 @@ impl Effects {
             outcome,
             in_doubt: row.in_doubt,
             earlier_definition,
+            body_lost: row.body_lost,
             payload,
             saga,
             timestamp: Some(now.wall.rfc3339()),

@@ -1,7 +1,7 @@
-//! A token bucket: it limits how many calls start per second. It is stored as the time at which the bucket is full again.
+//! A token bucket: it limits how many calls start per second or minute. It is stored as the time at which the bucket is full again.
 //!
 //! Each call moves this time forward by the interval of one permit. A call may start if fewer than `burst` permits are
-//! missing. So within any second, at most `per_second + burst - 1` calls start. Intervals are whole nanoseconds of the
+//! missing. So within any period, at most `count + burst - 1` calls start. Intervals are whole nanoseconds of the
 //! monotonic clock, rounded up: the rate is never exceeded, and it is lower than configured by at most one part in 100,000.
 //!
 //! A new bucket is empty, because the calls of an earlier process, or of an earlier bucket for the same key, are not known.
@@ -20,7 +20,7 @@ impl Bucket {
     /// An empty bucket.
     #[must_use]
     pub const fn new(rate: Rate, now: Mono) -> Self {
-        let interval_ns = 1_000_000_000_u64.div_ceil(rate.per_second);
+        let interval_ns = (rate.period_ms * 1_000_000).div_ceil(rate.count);
         let full_at = Mono::from_ns(now.as_ns().saturating_add(interval_ns.saturating_mul(rate.burst)));
         Self { interval_ns, burst: rate.burst, full_at }
     }
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_new_bucket_is_empty_and_fills_up_to_the_burst() {
-        let rate = Rate { per_second: 10, burst: 3 };
+        let rate = Rate::per_second(10, 3);
         let mut bucket = Bucket::new(rate, Mono::ZERO);
         assert_eq!((bucket.opens_at(), bucket.full_at()), (Mono::ZERO.plus_ms(100), Mono::ZERO.plus_ms(300)));
         let later = Mono::ZERO.plus_ms(5_000);
@@ -76,7 +76,7 @@ mod tests {
             burst in 1..20_u64,
             pauses_ms in prop::collection::vec(0..700_u64, 1..200),
         ) {
-            let mut bucket = Bucket::new(Rate { per_second, burst }, Mono::ZERO);
+            let mut bucket = Bucket::new(Rate::per_second(per_second, burst), Mono::ZERO);
             let mut now = Mono::ZERO;
             let mut starts: Vec<u64> = Vec::new();
             for (nth, pause_ms) in pauses_ms.into_iter().enumerate() {

@@ -47,7 +47,7 @@ impl Effects {
     }
 
     fn check_jobs(&self, txn: &dyn ReadTxn) -> Result<(), Halt> {
-        let open = job::Jobs::recover(txn)?.open();
+        let open = job::Jobs::recover(self.config.faults, txn)?.open();
         let counted = self.jobs.open();
         invariant!(open == counted, invariants::EFF_4, "{open} jobs are open, but the count is {counted}");
 
@@ -55,7 +55,7 @@ impl Effects {
             let (key, row_key) = &row?;
             job::check_entry(txn, key, row_key)?;
         }
-        Ok(())
+        self.check_slots(txn)
     }
 
     /// Checks the effects that a turn changed, and those in memory.

@@ -5,10 +5,11 @@
 
 use super::upstreams::UpstreamId;
 use super::{Effects, LedgerRow, Phase, State, TrackedEffect};
+use cloudlysis_machine::CollectTree;
 use cloudlysis_machine::time::{Now, Wall};
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
 use cloudlysis_manifest::manifest::UNAUTHORIZED_STATUSES;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A circuit breaker that is not closed.
@@ -43,9 +44,16 @@ pub struct CallDelays {
     by_call: BTreeMap<(TenantId, CommandId), Option<CallDelay>>,
     /// For the other effects: by definition, and for credentials also by tenant.
     by_effect: BTreeMap<(Name, Option<TenantId>), CallDelay>,
+    /// The effects whose queued jobs wait for their rate.
+    paced_jobs: BTreeSet<Name>,
 }
 
 impl CallDelays {
+    #[must_use]
+    pub fn is_paced(&self, job: &Name) -> bool {
+        self.paced_jobs.contains(job)
+    }
+
     #[must_use]
     pub fn of(&self, tenant: &TenantId, id: &CommandId, effect: &Name) -> Option<&CallDelay> {
         if let Some(delay) = self.by_call.get(&(tenant.clone(), id.clone())) {
@@ -69,7 +77,7 @@ impl Effects {
                 by_call.insert((tracked.tenant.clone(), tracked.command_id.clone()), delay);
             }
         }
-        CallDelays { by_call, by_effect }
+        CallDelays { by_call, by_effect, paced_jobs: self.jobs.rates.closed().cloned().collect_tree() }
     }
 
     fn delays_of_definitions(

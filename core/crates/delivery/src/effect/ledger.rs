@@ -7,7 +7,7 @@
 //! ```
 
 use super::Arrival;
-use super::job::{JobPlace, Lease};
+use super::job::{JobPlace, Lease, Slot};
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::operator::Reason;
 use cloudlysis_machine::store::Table;
@@ -43,6 +43,9 @@ pub struct LedgerRow {
     /// It failed, and its saga was told that it may have been carried out nevertheless.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_doubt: bool,
+    /// The body of the response that has settled it was too large, or was not text.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub body_lost: bool,
     /// How its last attempt ended, as text for operators; absent if it succeeded. At most 256 bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<String>,
@@ -123,6 +126,8 @@ impl Call {
             arrival,
             progress: None,
             is_cancelled: false,
+            slot: None,
+            head_start_ms: 0,
             not_before: None,
             pin: pin.as_ref().map(|pin| pin.id.clone()),
             definition: pin.as_ref().map(|pin| pin.definition.clone()),
@@ -154,6 +159,12 @@ pub struct Call {
     /// It is a job, and its saga compensates.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_cancelled: bool,
+    /// It is an open job whose effect has `at_once`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slot: Option<Box<Slot>>,
+    /// It is a job, and passes those that have waited less long.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub head_start_ms: u64,
     /// The time until which its service has asked it to wait. It counts when the effect is read into memory again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_before: Option<Wall>,
@@ -183,6 +194,10 @@ pub enum Phase {
     NeedsAttention {
         reason: String,
     },
+}
+
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// How long the service is expected to remember an idempotency key. A manifest that allows retries for longer than
@@ -220,6 +235,7 @@ impl LedgerRow {
             since,
             called_at: None,
             in_doubt: false,
+            body_lost: false,
             last: None,
             failures: Vec::new(),
             intervention: None,
@@ -240,6 +256,7 @@ impl LedgerRow {
             since,
             called_at: None,
             in_doubt: false,
+            body_lost: false,
             last: None,
             failures: Vec::new(),
             intervention: None,
@@ -342,6 +359,7 @@ impl LedgerRow {
             since: _,
             called_at: _,
             in_doubt: _,
+            body_lost: _,
             intervention: _,
             call: _,
             job: _,

@@ -54,7 +54,9 @@ pub fn restore_row(key: &[u8], value: &[u8], out: &mut WriteBatch) -> Result<(),
 
     // The call that may have been made counts as one attempt without a response.
     let phase = Phase::NeedsAttention { reason };
-    let row = LedgerRow { phase, attempts: row.attempts + 1, ambiguous: row.ambiguous + 1, job: None, ..row };
+    let call = row.call.map(|call| Call { slot: None, ..call });
+    let row =
+        LedgerRow { phase, attempts: row.attempts + 1, ambiguous: row.ambiguous + 1, call, job: None, ..row };
     out.put(Table::Effect, key, &row.encode());
     out.put(Table::EffectNeedsAttention, key, b"");
     Ok(())
@@ -70,6 +72,7 @@ fn stored_result(now: Now, command: &EffectCommand, row: LedgerRow) -> Option<En
         outcome,
         in_doubt: row.in_doubt,
         earlier_definition: false,
+        body_lost: row.body_lost,
         payload: response.payload,
         saga: command.saga.clone(),
         timestamp: response.timestamp.or_else(|| Some(now.wall.rfc3339())),
@@ -166,7 +169,11 @@ impl Effects {
             // An operator has decided before the rebuilt saga has asked.
             Some(Phase::Settled { .. }) => {
                 if let Some(row) = existing.filter(|row| row.response.is_none()) {
-                    cx.put(Table::Effect, &key, &LedgerRow { response, ..row }.encode());
+                    cx.put(
+                        Table::Effect,
+                        &key,
+                        &LedgerRow { response, body_lost: result.body_lost, ..row }.encode(),
+                    );
                 }
                 return Ok(());
             }
@@ -182,6 +189,7 @@ impl Effects {
             attempts: 1,
             ambiguous: u32::from(*in_doubt),
             in_doubt: *in_doubt,
+            body_lost: result.body_lost,
             response,
             ..LedgerRow::settled(effect.clone(), since, *outcome)
         };

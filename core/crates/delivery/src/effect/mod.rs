@@ -40,7 +40,7 @@
 //!   repeated after such an attempt, unless an operator says so.
 //! - INV-EFF-6: no attempt starts after the time limit of its effect.
 //! - INV-EFF-7: after a circuit breaker opens, each call to its upstream waits for a pause, until the upstream answers.
-//! - INV-EFF-8: the calls in flight, and the calls that start within a second, do not exceed the limits of their key.
+//! - INV-EFF-8: the calls in flight, and the calls or jobs that start within a period, do not exceed the limits of their key.
 //! - INV-EFF-9: a refusal after an attempt without a response is not a definite refusal. The saga learns that the effect may
 //!   have been carried out, or an operator decides.
 //! - INV-EFF-10: if a service asks to wait, no attempt starts before that time is over, unless a batch retries the effect.
@@ -151,6 +151,8 @@ pub struct Responded {
     pub status: u16,
     /// JSON if the service sent JSON, otherwise text.
     pub body: Value,
+    /// The body was too large, or was not text. It is `null` instead.
+    pub body_lost: bool,
     /// How long the service asked to wait before the next attempt, in milliseconds.
     pub retry_after_ms: Option<u64>,
 }
@@ -159,7 +161,7 @@ impl Responded {
     /// A response without `Retry-After`.
     #[must_use]
     pub const fn new(status: u16, body: Value) -> Self {
-        Self { status, body, retry_after_ms: None }
+        Self { status, body, body_lost: false, retry_after_ms: None }
     }
 }
 
@@ -341,6 +343,8 @@ impl Effects {
         Ok(Self {
             upstreams: Upstreams::recover(&config.definitions, config.faults, txn)?,
             definitions: Definitions::recover(&config, txn)?,
+            jobs: Jobs::recover(config.faults, txn)?,
+            throttles: Throttles::new(config.definitions.values().map(Arc::as_ref)),
             config,
             attempts: Attempts::new(incarnation),
             tail,
@@ -351,9 +355,7 @@ impl Effects {
             ready: BTreeSet::new(),
             calls_paused: false,
             closed_now: BTreeSet::new(),
-            throttles: Throttles::default(),
             evicted: EvictedEffects::default(),
-            jobs: Jobs::recover(txn)?,
             results: Vec::new(),
         })
     }
@@ -380,6 +382,8 @@ impl Effects {
     /// # Errors
     /// When a table cannot be read.
     pub fn tick<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
+        // The jobs come first, because they read their index, and a step does not see its own writes.
+        self.tick_jobs(now, cx)?;
         self.wake(now, cx)?;
         for _ in 0..LOOKS_MAX {
             if self.needs_pass() {
@@ -392,7 +396,6 @@ impl Effects {
                 break;
             }
         }
-        self.tick_jobs(now, cx)?;
         self.end_step();
         Ok(())
     }
@@ -419,13 +422,18 @@ impl Effects {
         self.next_retry().into_iter().chain(of_jobs).min().map(|at| (at, Timer::Retry))
     }
 
-    /// When a call can start that waits now, or one in flight is given up.
+    /// When a call or a job can start that waits now, or a call in flight is given up.
     #[must_use]
     pub fn next_retry(&self) -> Option<Mono> {
-        [self.attempts.deadline(), self.upstreams.deadline(), self.throttles.deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.attempts.deadline(),
+            self.upstreams.deadline(),
+            self.throttles.deadline(),
+            self.jobs.rates.deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// When the next time limit of a call ends. It reads all calls that are in memory.

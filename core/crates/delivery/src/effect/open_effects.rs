@@ -70,6 +70,9 @@ impl Effects {
             return self.queue_job(now, entry, cx);
         }
 
+        // It may have been a job until a deployment.
+        self.release_slot(&mut entry);
+
         let position = self.tail;
         if let Some(call) = &mut entry.row.call {
             call.position = position;
@@ -176,7 +179,8 @@ impl Effects {
     /// Removes an open effect from its index and from memory. The caller writes its row.
     pub(super) fn close<I>(&mut self, entry: &mut Entry, cx: &mut Cx<'_, I, Output>) {
         if entry.row.job.is_some() {
-            return self.remove_job(entry, cx);
+            self.remove_job(entry, cx);
+            return self.release_slot(entry);
         }
 
         let Some(position) = entry.row.call.as_ref().map(|call| call.position) else { return };

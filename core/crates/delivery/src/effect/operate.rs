@@ -208,7 +208,7 @@ impl Effects {
         let Some(position) = entry.row.call.as_ref().map(|call| call.position) else { return Ok(false) };
 
         if let Some(place) = entry.row.job {
-            let backs_off = place.queued_at.is_none() && entry.row.phase == Phase::Open;
+            let backs_off = place.rank.is_none() && entry.row.phase == Phase::Open;
             if backs_off && !dry_run {
                 self.queue_job(now, entry, cx);
             }

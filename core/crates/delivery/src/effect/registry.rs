@@ -9,7 +9,7 @@ cloudlysis_machine::register! {
         EFF_5 = "INV-EFF-5", "an attempt without a response is recorded, and an at-most-once effect is not repeated after it, unless an operator says so";
         EFF_6 = "INV-EFF-6", "no attempt starts after the time limit of its effect";
         EFF_7 = "INV-EFF-7", "after a circuit breaker opens, each call to its upstream waits for a pause, until the upstream answers";
-        EFF_8 = "INV-EFF-8", "the calls in flight, and the calls that start within a second, do not exceed the limits of their key";
+        EFF_8 = "INV-EFF-8", "the calls in flight, and the calls or jobs that start within a period, do not exceed the limits of their key";
         EFF_9 = "INV-EFF-9", "a refusal after an attempt without a response is not a definite refusal: the saga learns that the effect may have been carried out, or an operator decides";
         EFF_10 = "INV-EFF-10", "if a service asks to wait, no attempt starts before that time is over";
         EFF_11 = "INV-EFF-11", "after a restore, an effect that may have been called since the backup is called only if an operator says so";
@@ -21,6 +21,10 @@ cloudlysis_machine::register! {
         EFF_17 = "INV-EFF-17", "no value moves a call to another path or subject: the effect needs attention instead";
         EFF_18 = "INV-EFF-18", "only the current lease can extend or end a job";
         EFF_19 = "INV-EFF-19", "no worker gets a job after it was cancelled";
+        EFF_20 = "INV-EFF-20", "no job gets a slot while its key has `at_once` of them";
+        EFF_21 = "INV-EFF-21", "the jobs of a key get slots in the order of their arrival, less their head starts";
+        EFF_22 = "INV-EFF-22", "when no step is pending, no job waits beside a free slot";
+        EFF_23 = "INV-EFF-23", "the result of an effect says if the body of its response is lost";
         DEP_4 = "INV-DEP-4", "after an attempt in doubt, all requests under its key are equal, unless an operator migrates the effect";
         DEP_5 = "INV-DEP-5", "the result of a job is checked by its own definition";
     }
@@ -55,6 +59,13 @@ cloudlysis_machine::register! {
         EFFECT_COUNTS_COMMIT = "EffectCountsCommit", "the time of a slow commit counts towards the timeout of a call";
         JOB_ACCEPT_LOST_LEASE = "JobAcceptLostLease", "a worker that has lost its lease can end the job";
         JOB_IGNORE_CANCEL = "JobIgnoreCancel", "a cancelled job stays in its queue";
+        JOB_IGNORE_SLOTS = "JobIgnoreSlots", "a job gets a slot although other jobs have all of them";
+        JOB_PASSES_EARLIER = "JobPassesEarlier", "the last job that waits for a slot gets it";
+        EFFECT_HIDES_LOST_BODY = "EffectHidesLostBody", "a response whose body is lost looks like one without a body";
+        JOB_LEAVES_SLOT_FREE = "JobLeavesSlotFree", "the slot of a job that has ended is not given to the next one";
+        JOB_PARKED_KEEPS_SLOT = "JobParkedKeepsSlot", "a parked job keeps its slot";
+        JOB_IGNORE_RATE = "JobIgnoreRate", "workers take jobs more often than the rate allows";
+        JOB_FORGETS_WAITING = "JobForgetsWaiting", "a recovered runner does not look for jobs that wait beside a free slot";
         RETENTION_FORGETS_EFFECT = "RetentionForgetsEffect", "a settled effect is not indexed, and is never removed";
     }
 

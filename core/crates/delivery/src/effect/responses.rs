@@ -25,7 +25,7 @@ use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::outcome::{Outcome, Token};
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::envelope::EffectOutcome;
-use cloudlysis_manifest::manifest::{Delivery, EffectDef, StatusClass, UNAUTHORIZED_STATUSES};
+use cloudlysis_manifest::manifest::{Delivery, EffectDef, StatusClass, UNAUTHORIZED_STATUSES, UsedUp};
 use serde_json::{Value, json};
 
 /// The longest pause that a service may ask for, in milliseconds.
@@ -37,6 +37,10 @@ const OVERLOADED: [u16; 2] = [429, 503];
 /// Reason for manual action: the effect was refused after an attempt without a response.
 const REFUSED_IN_DOUBT: &str =
     "it was refused, but an earlier attempt had no response and may have been carried out";
+
+/// The same for a job.
+const JOB_FAILED_IN_DOUBT: &str =
+    "its last attempt has failed for good, but an earlier attempt may have done some work";
 
 /// Reason for manual action: the service asked to wait beyond the time limit.
 const RETRY_AFTER_TOO_LONG: &str = "its time limit ends before the time for which its service asked to wait";
@@ -162,21 +166,27 @@ impl Effects {
         }
 
         Ok(match outcome {
-            Outcome::Done(Responded { status, body, .. }) => match self.meaning(&definition, status) {
-                StatusClass::Succeeded => Some(self.settle(now, entry, EffectOutcome::Succeeded, body, cx)),
-                StatusClass::Failed => {
-                    self.on_refused(now, entry, json!({ "status": status, "body": body }), cx)
+            Outcome::Done(Responded { status, body, body_lost, .. }) => {
+                match self.meaning(&definition, status) {
+                    StatusClass::Succeeded => {
+                        entry.row.body_lost = body_lost;
+                        Some(self.settle(now, entry, EffectOutcome::Succeeded, body, cx))
+                    }
+                    StatusClass::Failed => {
+                        entry.row.body_lost = body_lost;
+                        self.on_refused(now, entry, json!({ "status": status, "body": body }), cx)
+                    }
+                    StatusClass::NotNow => {
+                        self.retry_or_give_up(now, position, entry, &definition, retry_after_ms, cx);
+                        None
+                    }
+                    // The service may have done part of the work before this response.
+                    StatusClass::Unclear => {
+                        self.on_unanswered(now, position, entry, &definition, retry_after_ms, cx);
+                        None
+                    }
                 }
-                StatusClass::NotNow => {
-                    self.retry_or_give_up(now, position, entry, &definition, retry_after_ms, cx);
-                    None
-                }
-                // The service may have done part of the work before this response.
-                StatusClass::Unclear => {
-                    self.on_unanswered(now, position, entry, &definition, retry_after_ms, cx);
-                    None
-                }
-            },
+            }
             Outcome::Refused(NotSent { detail, obstacle: Obstacle::Forbidden }) => {
                 self.on_refused(now, entry, json!({ "error": detail }), cx)
             }
@@ -301,9 +311,13 @@ impl Effects {
         if entry.row.ambiguous > 0 && !self.config.faults.has(faults::EFFECT_TRUST_REFUSAL) {
             cx.mark(marks::EFFECT_REFUSED_IN_DOUBT);
 
-            // Nothing would undo an earlier attempt that was carried out.
-            if !entry.row.call.as_ref().is_some_and(|call| call.can_be_undone) {
-                self.hand_to_operator(entry, REFUSED_IN_DOUBT, cx);
+            // Without a compensation, nothing would undo an earlier attempt. A job can ask for a failure nevertheless.
+            let can_be_undone = entry.row.call.as_ref().is_some_and(|call| call.can_be_undone);
+            let is_job = entry.row.job.is_some();
+            let then = self.config.definitions.get(&entry.row.effect).map(|definition| definition.retry.then);
+            let wants_failure = is_job && then == Some(UsedUp::Fail);
+            if !can_be_undone && !wants_failure {
+                self.hand_to_operator(entry, if is_job { JOB_FAILED_IN_DOUBT } else { REFUSED_IN_DOUBT }, cx);
                 return None;
             }
             entry.row.in_doubt = true;

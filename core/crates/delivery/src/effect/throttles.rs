@@ -21,7 +21,7 @@
 //! Lost on purpose at a restart: everything. After a restart, buckets are empty, and the calls of the earlier process are
 //! not counted, even if the service still works on them. Effects without limits use no throttle.
 //!
-//! - INV-EFF-8: the calls in flight, and the calls that start within a second, do not exceed the limits of their key.
+//! - INV-EFF-8: the calls in flight, and the calls or jobs that start within a period, do not exceed the limits of their key.
 //!
 //! Limits: `throttles_max` throttles. Half of `tracked_max` effects may wait in memory, including those that wait for an
 //! upstream. A pass reads the rows of all evicted effects. So if the backlog is N times larger than the space in memory,
@@ -122,8 +122,10 @@ pub(super) struct Throttles {
     list: BTreeMap<ThrottleId, Throttle>,
     opening: BTreeSet<(Mono, ThrottleId)>,
     idle: BTreeSet<(Mono, ThrottleId)>,
-    /// When the first throttle was created. Every new bucket is empty at that time: an earlier process may have made calls.
-    created_at: Option<Mono>,
+    /// Every new bucket is empty at this time: an earlier process may have made calls.
+    started_at: Option<Mono>,
+    /// That time must be the start of the machine. Otherwise the first call with a slow rate would wait for nothing.
+    awaits_start: bool,
     last: ThrottleId,
     /// The last ticket. Tickets are issued in order of arrival.
     tickets: u64,
@@ -135,6 +137,17 @@ pub(super) struct Throttles {
 }
 
 impl Throttles {
+    pub(super) fn new<'d>(definitions: impl Iterator<Item = &'d EffectDef>) -> Self {
+        let mut rates = definitions.filter_map(|definition| definition.limits.as_ref()?.each.rate);
+        Self { awaits_start: rates.any(|rate| rate.period_ms > 1_000), ..Self::default() }
+    }
+
+    /// The time from which buckets fill. The first call sets it.
+    pub(super) fn started_at(&mut self, now: Mono) -> Mono {
+        self.awaits_start = false;
+        *self.started_at.get_or_insert(now)
+    }
+
     pub(super) const fn waiting_for_throttle(&self) -> usize {
         self.queued
     }
@@ -145,6 +158,10 @@ impl Throttles {
 
     /// When a throttle with waiting effects opens, or an idle throttle can be removed because another key needs one.
     pub(super) fn deadline(&self) -> Option<Mono> {
+        if self.awaits_start {
+            return Some(Mono::ZERO);
+        }
+
         let has_waiting_key = self.round.has_rejected() && !self.needs_pass;
         let removable = if has_waiting_key { self.idle.first() } else { None };
         self.opening.first().into_iter().chain(removable).map(|(at, _)| *at).min()
@@ -194,11 +211,11 @@ impl Throttles {
             return None;
         }
 
-        let created_at = *self.created_at.get_or_insert(now);
+        let started_at = self.started_at(now);
         let ThrottleId(last) = self.last;
         let id = ThrottleId(last + 1);
         self.last = id;
-        self.list.insert(id, Throttle::new(name.clone(), limits, created_at, faults));
+        self.list.insert(id, Throttle::new(name.clone(), limits, started_at, faults));
         self.by_name.insert(name, id);
         Some(id)
     }
@@ -352,6 +369,10 @@ impl Effects {
 
     /// Updates throttles that open now, and starts a pass if an idle throttle can be removed for a waiting key.
     pub(super) fn wake_throttles(&mut self, now: Mono) {
+        if self.throttles.awaits_start {
+            self.throttles.started_at(now);
+        }
+
         while let Some((at, id)) = self.throttles.opening.first().copied()
             && at <= now
         {

@@ -39,7 +39,7 @@ impl Outbox {
         is_due
     }
 
-    /// Removes an effect that is the first of its lane. The caller must add it to the ledger in the same commit.
+    /// Removes an effect that is the first of its lane, and returns it with its position. The caller must add it to the ledger in the same commit.
     ///
     /// # Errors
     /// When the table cannot be read.
@@ -48,7 +48,7 @@ impl Outbox {
         now: Now,
         has_ledger: bool,
         cx: &mut Cx<'_, I, Output>,
-    ) -> Result<Option<EffectCommand>, Halt> {
+    ) -> Result<Option<(u64, EffectCommand)>, Halt> {
         self.local.is_announced = false;
         self.local.taken_in_turn += 1;
         let Some(position) = self.local.lane_heads.pop_first() else { return Ok(None) };
@@ -63,7 +63,7 @@ impl Outbox {
         }
 
         self.dispatch_ready(now, None, cx)?;
-        Ok(command)
+        Ok(command.map(|command| (position, command)))
     }
 
     pub const fn finish_turn(&mut self) {

@@ -202,6 +202,7 @@ pub enum Timer {
 /// How an entry ended. It is for the saga, effect or schedule that the entry comes from.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Settlement {
+    pub position: u64,
     pub origin: Origin,
     pub end: End,
     /// What it has asked for, if it is a read.

@@ -168,6 +168,7 @@ impl Outbox {
         let took_ms = now.wall.as_ms().saturating_sub(enqueued_at.as_ms());
         let waited = EntryStats { target: entry.target(), took_ms };
         Ok(Some(Settlement {
+            position,
             read: entry.read_target(),
             origin: entry.origin,
             end,

@@ -79,6 +79,7 @@ impl AggregateDef {
         let unique_node = fields.optional(unique::FIELD);
         let personal = personal::read(fields.optional(personal::FIELD), reader);
         fields.allow(super::retention::FIELD);
+        fields.allow_shorthand("refusals");
         shared_definitions::accept(&mut fields);
         fields.finish(reader);
 

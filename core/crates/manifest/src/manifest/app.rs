@@ -34,6 +34,7 @@ use crate::program::Natives;
 use crate::program::reader::{Fields, Reader};
 use crate::program::shared_definitions::{self, SharedDefinitions};
 use crate::source::diagnostic::Diagnostic;
+use crate::source::shorthand::{self, Expansion};
 use crate::source::yaml::{self, Node, Span, first_of};
 use crate::source::{SourceFile, SourceLines, bare_keys};
 use cloudlysis_machine::CollectTree;
@@ -165,7 +166,7 @@ impl App {
         let egress = errors.is_empty().then_some(&header.egress);
 
         let schema_files = Arc::new(read_schema_files(&files, &mut errors));
-        let Manifests { mut parts, shared, roles } =
+        let Manifests { mut parts, shared, roles, expansions } =
             Manifests::read(&files, &schema_files, overrides, natives, &mut vars, &mut errors);
 
         let retentions = parts.add_retentions(&mut errors);
@@ -176,12 +177,13 @@ impl App {
             parts.resolve(egress, &mut errors);
         }
 
+        let errors = shorthand::merge_copies(errors, &expansions);
         let (mut warnings, errors): (Vec<_>, Vec<_>) = errors.into_iter().partition(|entry| entry.is_warning);
         let Some(name) = header.name.filter(|_| errors.is_empty()) else { return Err(errors) };
 
         let (types, today) = parts.link(overrides, &schema_files, header.requires_types, &mut warnings);
         warnings.sort_by(|a, b| (&a.file, a.span.start).cmp(&(&b.file, b.span.start)));
-        warnings.dedup();
+        let warnings = shorthand::merge_copies(warnings, &expansions);
         let (warnings, untyped): (Vec<_>, Vec<_>) = warnings.into_iter().partition(|entry| entry.is_warning);
         if !untyped.is_empty() {
             return Err(untyped);
@@ -302,6 +304,7 @@ struct Manifests<'f> {
     shared: SharedDefinitions,
     /// Roles are read last, because they name the other definitions.
     roles: Vec<(&'f SourceFile, Node)>,
+    expansions: Vec<Expansion>,
 }
 
 impl<'f> Manifests<'f> {
@@ -316,23 +319,19 @@ impl<'f> Manifests<'f> {
         let mut parts = Parts::default();
         let mut shared = SharedDefinitions::default();
         let mut roles = Vec::new();
+        let mut expansions = Vec::new();
         for file in in_reading_order(files) {
-            let mut node = match yaml::parse(&file.path, &file.text) {
-                Ok(node) => node,
-                Err(error) => {
-                    vars.add_invalid_file();
-                    parts.add_invalid(file);
-                    errors.push(*error);
+            let Some((mut node, expansion)) = read_long_form(file, errors) else {
+                vars.add_invalid_file();
+                parts.add_invalid(file);
 
-                    // Without the shared definitions, nearly every expression elsewhere would have errors.
-                    if shared_definitions::is_file(&file.path) {
-                        break;
-                    }
-                    continue;
+                // Without the shared definitions, nearly every expression elsewhere would have errors.
+                if shared_definitions::is_file(&file.path) {
+                    break;
                 }
+                continue;
             };
-
-            bare_keys::check(file, &node, errors);
+            expansions.push(expansion);
 
             let mut reader = Reader::new(&file.path, errors)
                 .with_text(&file.text)
@@ -359,8 +358,18 @@ impl<'f> Manifests<'f> {
             }
         }
 
-        Self { parts, shared, roles }
+        Self { parts, shared, roles, expansions }
     }
+}
+
+/// Parses a file, and expands its shorthands. `None` after an error: the rest would have errors that follow from it.
+fn read_long_form(file: &SourceFile, errors: &mut Vec<Diagnostic>) -> Option<(Node, Expansion)> {
+    let mut node = yaml::parse(&file.path, &file.text).map_err(|error| errors.push(*error)).ok()?;
+    bare_keys::check(file, &node, errors);
+
+    let expansion = shorthand::expand(&file.path, &mut node);
+    errors.extend_from_slice(&expansion.errors);
+    expansion.errors.is_empty().then_some((node, expansion))
 }
 
 /// Reads `app.yaml`.

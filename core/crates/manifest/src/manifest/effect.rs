@@ -34,7 +34,7 @@ use super::provider::Provider;
 use super::request::{EffectRequest, INPUTS, why_forbidden};
 use super::schemas;
 use super::secret::SecretHeader;
-use super::worker::WorkerOptions;
+use super::worker::Worker;
 use crate::cel::Variables;
 use crate::program::dag::Expression;
 use crate::program::payload::PayloadSchema;
@@ -129,7 +129,7 @@ pub struct EffectDef {
     pub timeout_ms: u64,
     pub delivery: Delivery,
     pub retry: Retry,
-    /// The limits for calls in flight and calls per second.
+    /// The limits for calls in flight, and the rate of calls or jobs.
     pub limits: Option<EffectLimits>,
     /// The schema of the body of a response that means success. The saga that gets it checks it.
     pub response: Option<PayloadSchema>,
@@ -172,7 +172,7 @@ impl EffectDef {
 
         let worker = provider.as_ref().and_then(Provider::worker);
         if worker.is_some() {
-            WorkerOptions::refuse_fields_of_calls(node, reader);
+            Worker::refuse_fields_of_calls(node, reader);
         }
 
         let timeout_ms = timeout_ms.map_or(Some(10_000), |node| read_timeout_ms(node, reader));
@@ -382,7 +382,7 @@ impl EffectDef {
 
     /// `None` unless its calls are jobs for workers.
     #[must_use]
-    pub const fn worker(&self) -> Option<WorkerOptions> {
+    pub fn worker(&self) -> Option<&Worker> {
         self.provider.worker()
     }
 
@@ -479,9 +479,9 @@ fn read_delivery(node: &Node, reader: &mut Reader<'_>) -> Option<Delivery> {
     }
 }
 
-fn read_retry(node: Option<&Node>, worker: Option<WorkerOptions>, reader: &mut Reader<'_>) -> Option<Retry> {
+fn read_retry(node: Option<&Node>, worker: Option<&Worker>, reader: &mut Reader<'_>) -> Option<Retry> {
     // The time that one job may take must not use up the time for its retries.
-    let total_ms_max = KEY_RETENTION_MS + worker.map_or(0, |worker| worker.timeout_ms);
+    let total_ms_max = KEY_RETENTION_MS + worker.map_or(0, |worker| worker.options.timeout_ms);
     let default = Retry {
         attempts_max: None,
         total_ms_max,

@@ -21,6 +21,8 @@ pub(super) fn check(parts: &Parts, types: &Types, warnings: &mut Vec<Diagnostic>
         let reader = &mut Reader::new(file, warnings);
         check_searchable(node, def, &types.of(&Subject::Instance(def.name.clone())), reader);
         check_ids_of_children(node, parts, reader);
+        check_state_at_start(node, def, reader);
+        check_work_after_compensation(node, def, reader);
 
         for (work, (kind, span)) in &def.works {
             if let WorkKind::Saga { saga } = kind
@@ -50,6 +52,53 @@ fn check_first_events(node: &Node, def: &ProjectionDef, reader: &mut Reader<'_>)
         let help = format!("give it a default, as in `view.?{field}.orValue(0)`");
         reader.warning(program.unwrap_or(node).span, message, Some(help));
     }
+}
+
+/// All expressions of a program read the state from before it, also those in `work`.
+fn check_state_at_start(node: &Node, def: &SagaDef, reader: &mut Reader<'_>) {
+    for (aggregate, event) in &def.starts_on {
+        let trigger = Trigger::Event { aggregate: aggregate.clone(), event: event.clone() };
+        let program = def.on_event.get(&trigger).and_then(SagaProgram::as_written);
+        let program = program.filter(|program| program.always_gives("work"));
+        let Some(field) = program.and_then(|program| program.reads.unguarded_fields("state").next()) else {
+            continue;
+        };
+
+        let message = format!("`state.{field}` does not exist yet when `{trigger}` starts an instance");
+        let help = "a program reads the state from before it, also in `work`: take the value from `event`";
+        reader.warning(span_of_trigger(node, &trigger), message, Some(help.to_owned()));
+    }
+}
+
+/// An instance that compensates ignores the `work` and the `timers` of `on_event`.
+fn check_work_after_compensation(node: &Node, def: &SagaDef, reader: &mut Reader<'_>) {
+    let is_started_by = |section: &str, work: &Name| node.field(section).is_some_and(|all| starts(all, work));
+
+    for (trigger, program) in &def.on_event {
+        let (Trigger::Work { work, .. }, Some(program)) = (trigger, program.as_written()) else { continue };
+        if let Some(section) = ["work", "timers"].into_iter().find(|section| program.has_section(section))
+            && is_started_by("compensation", work)
+            && !is_started_by("on_event", work)
+            && !is_started_by("migrate", work)
+        {
+            let message =
+                format!("the `{section}` of `{trigger}` is ignored, because `{work}` is a compensation");
+            let help =
+                "an instance that compensates only changes its state; an `undo` can be a list of steps";
+            reader.warning(span_of_trigger(node, trigger), message, Some(help.to_owned()));
+        }
+    }
+}
+
+/// Whether a program in this node has the step.
+fn starts(node: &Node, work: &Name) -> bool {
+    let mut steps = node.field("work").into_iter().flat_map(Node::items);
+    steps.any(|step| step.field("name").and_then(Node::as_text) == Some(work.as_str()))
+        || node.entries().iter().map(|(_, value)| value).chain(node.items()).any(|inner| starts(inner, work))
+}
+
+fn span_of_trigger(node: &Node, trigger: &Trigger) -> Span {
+    node.field("on_event").and_then(|all| all.key(&trigger.to_string())).map_or(node.span, |key| key.span)
 }
 
 fn check_searchable(node: &Node, def: &SagaDef, state: &Type, reader: &mut Reader<'_>) {

@@ -113,4 +113,4 @@ pub use variables::Overrides;
 pub use verify::{HmacAlgorithm, HmacScheme, Scheme, SignatureEncoding, Verify};
 pub use version::{Deployment, RenamedField, StoredApp, UnfitHistory, UnfitPrograms};
 pub use webhook::{MessageKind, WebhookCase, WebhookDef, WebhookDelivery, WebhookMessage};
-pub use worker::WorkerOptions;
+pub use worker::{Worker, WorkerOptions};

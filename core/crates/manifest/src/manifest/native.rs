@@ -165,6 +165,13 @@ impl Program for SagaProgram {
         }
     }
 
+    fn accepts_lost_body(&self, event: &Value) -> bool {
+        match self {
+            Self::Written(program) => program.accepts_lost_body(event),
+            Self::Native(native) => native.program.accepts_lost_body(event),
+        }
+    }
+
     fn location(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Option<String> {
         match self {
             Self::Written(program) => program.location(inputs, gas),

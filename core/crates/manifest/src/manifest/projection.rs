@@ -117,6 +117,7 @@ impl ProjectionDef {
         let mut fields = Fields::of(node, "projection", reader);
         let name = fields.required("projection", reader).and_then(|name| reader.name(name));
         let on_node = fields.required("on", reader);
+        fields.allow_shorthand("view_id");
         let indexes = fields.optional("indexes");
         let references = fields.optional("references");
         let expires = fields.optional(EXPIRES);

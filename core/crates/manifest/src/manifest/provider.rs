@@ -32,7 +32,7 @@ use super::request::{
     is_valid_header_name,
 };
 use super::secret::SecretHeader;
-use super::worker::WorkerOptions;
+use super::worker::Worker;
 use crate::program::dag::ValueTemplate;
 use crate::program::reader::{Fields, Reader};
 use crate::program::{self, Expected, Gas, Inputs, ProgramError};
@@ -56,7 +56,7 @@ pub(super) enum Provider {
     Http { method: &'static str, url: ValueTemplate, message: Message, parts: Box<HttpParts> },
     Nats { subject: ValueTemplate, message: Message },
     Builtin { status: Option<ValueTemplate>, body: Option<ValueTemplate>, delay_ms: u64 },
-    Worker(WorkerOptions),
+    Worker(Box<Worker>),
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -82,7 +82,7 @@ impl Provider {
             (Some(node), None, None, None) => Self::read_http(node, reader),
             (None, Some(node), None, None) => Self::read_nats(node, reader),
             (None, None, Some(node), None) => Self::read_builtin(node, reader),
-            (None, None, None, Some(node)) => WorkerOptions::read(node, reader).map(Self::Worker),
+            (None, None, None, Some(node)) => Worker::read(node, reader).map(Box::new).map(Self::Worker),
             (None, None, None, None) => {
                 let help = Some("add `http`, `nats`, `worker` or `builtin`".to_owned());
                 reader.error(span, "the effect does not say how it is carried out".into(), help);
@@ -106,7 +106,7 @@ impl Provider {
                 .collect(),
             Self::Nats { subject, message } => [subject].into_iter().chain(message.templates()).collect(),
             Self::Builtin { status, body, .. } => status.iter().chain(body).collect(),
-            Self::Worker(_) => Vec::new(),
+            Self::Worker(worker) => worker.templates(),
         }
     }
 
@@ -118,7 +118,7 @@ impl Provider {
             }
             Self::Nats { subject, message } => [subject].into_iter().chain(message.templates_mut()).collect(),
             Self::Builtin { status, body, .. } => status.iter_mut().chain(body).collect(),
-            Self::Worker(_) => Vec::new(),
+            Self::Worker(worker) => worker.templates_mut(),
         }
     }
 
@@ -223,8 +223,8 @@ impl Provider {
         }
     }
 
-    pub(super) const fn worker(&self) -> Option<WorkerOptions> {
-        if let Self::Worker(options) = self { Some(*options) } else { None }
+    pub(super) fn worker(&self) -> Option<&Worker> {
+        if let Self::Worker(worker) = self { Some(worker) } else { None }
     }
 
     /// Whether a service is called.

@@ -112,7 +112,7 @@ impl App {
                     .filter(|(field, other)| !rule.hides(field) && !role.views.contains_key(other.as_str()))
                 {
                     own.push(format!(
-                        "cannot include `{field}` in `{}`: allow `{other}: {{ list: false }}`",
+                        "needs `{other}: {{ list: false }}` under `views` only if it queries `{}` with `include={field}`",
                         view.name
                     ));
                 }

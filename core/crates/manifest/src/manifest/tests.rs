@@ -11,6 +11,7 @@ mod refused;
 mod remedies;
 mod requests;
 mod schedules;
+mod shorthands;
 mod types;
 
 use super::{App, CallLimits, Diagnostic, EffectRequest, SecretPart, SourceFile};
@@ -106,9 +107,9 @@ fn errors_in_expressions_have_their_exact_position() {
 fn references_across_files_must_resolve() {
     let saga = include_str!("../../../../../examples/shop/sagas/checkout.yaml");
     let broken = saga
-        .replace("order.order_placed: event", "order.order_plced: event")
+        .replace("{ order: event", "{ order.order_plced: event")
         .replace("starts_on: [order.order_placed]", "starts_on: []")
-        .replace("name: charge_card", "name: charge_crd")
+        .replace("effect: charge_card", "effect: charge_crd")
         .replace("charge.succeeded:", "charge.suceeded:");
     let errors = errors_with("sagas/checkout.yaml", &broken).join("\n");
     for expected in [
@@ -322,9 +323,26 @@ fn errors_in_manifests_are_reported() {
         ),
         (
             "effects/e.yaml",
-            "effect: e\nbuiltin: {}\nlimits: { per_minute: 1, in_flight_max: 1 }\n",
-            "unknown field `per_minute` in this limits (allowed: key, in_flight_max, per_second, burst, scope)",
+            "effect: e\nbuiltin: {}\nlimits: { per_hour: 1, in_flight_max: 1 }\n",
+            "unknown field `per_hour` in this limits (allowed: key, in_flight_max, per_second, per_minute, burst, scope)",
         ),
+        (
+            "effects/e.yaml",
+            "effect: e\nbuiltin: {}\nlimits: { per_second: 1, per_minute: 2 }\n",
+            "@2: only one of",
+        ),
+        (
+            "effects/e.yaml",
+            "effect: e\nworker: {}\nlimits: { in_flight_max: 2 }\n",
+            "write `at_once` in `worker`",
+        ),
+        ("effects/e.yaml", "effect: e\nworker: { key: = command.tenant_id }\n", "`key` requires `at_once`"),
+        (
+            "effects/e.yaml",
+            "effect: e\nworker: { at_once: 1, key: account }\n",
+            "`key` must be an expression",
+        ),
+        ("effects/e.yaml", "effect: e\nworker: { head_start: 31d }\n", "is not between"),
         (
             "effects/e.yaml",
             "effect: e\nhttp: { method: GET, url: \"http://x/${secret:k}\" }\n",
@@ -434,8 +452,5 @@ fn each_partition_has_a_part_of_the_limits_of_an_installation() {
     assert_eq!(limits.scope, super::LimitScope::Installation);
 
     limits.divide(3);
-    assert_eq!(
-        limits.each,
-        CallLimits { in_flight_max: Some(1), rate: Some(super::Rate { per_second: 3, burst: 2 }) }
-    );
+    assert_eq!(limits.each, CallLimits { in_flight_max: Some(1), rate: Some(super::Rate::per_second(3, 2)) });
 }

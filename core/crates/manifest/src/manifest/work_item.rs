@@ -64,6 +64,7 @@ pub(super) fn read_work(item: &Node, form: Item, reader: &mut Reader<'_>) -> Opt
         fields.allow("item");
         fields.allow(for_rows::FIELD);
         fields.allow("at_once");
+        ["id", "payload", "undo"].into_iter().for_each(|name| fields.allow_shorthand(name));
     }
     let name = fields.required("name", reader).and_then(|node| reader.name(node));
     let command = fields.optional("command");
@@ -175,7 +176,7 @@ fn declare(
         match out.get(&name) {
             Some((known, _)) if *known != kind => {
                 let message = format!("work item `{name}` is already defined differently in this saga");
-                reader.error(span, message, Some("choose another name".into()));
+                reader.error(span, message, Some("give one of the two another `name`".into()));
             }
             Some((WorkKind::ForRows { .. }, _)) => {
                 let message = format!("work item `{name}` has `for_rows`, so it can be written only once");

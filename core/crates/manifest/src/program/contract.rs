@@ -282,7 +282,8 @@ fn run<T>(
     convert: impl FnOnce(&mut Map<String, Value>) -> Result<T, ProgramError>,
 ) -> Result<T, ProgramError> {
     let mut gas_at_start = *gas;
-    let result = program.run(inputs, gas).and_then(|output| match output {
+    let output = super::lost_body::check(program, inputs).and_then(|()| program.run(inputs, gas));
+    let result = output.and_then(|output| match output {
         Value::Object(mut sections) => convert(&mut sections),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => {
             Err(invalid_output("the program must return an object of sections"))
@@ -438,7 +439,7 @@ pub fn after_ms(text: &str) -> Result<u64, String> {
     duration_ms(text).map_err(|why| why.to_string())
 }
 
-pub(super) fn duration_ms(text: &str) -> Result<u64, Message> {
+pub(crate) fn duration_ms(text: &str) -> Result<u64, Message> {
     let invalid = || about(text, "is not a duration: use `d`, `h`, `m`, `s` and `ms`");
     let duration = crate::cel::parse_duration(text).ok_or_else(invalid)?;
     u64::try_from(duration.as_millis())

@@ -11,9 +11,10 @@ use crate::cel;
 use crate::source::yaml::Node;
 
 /// The fields of commands, events and occurrences that the platform provides.
-const PLATFORM_FIELDS: [&str; 21] = [
+const PLATFORM_FIELDS: [&str; 22] = [
     "aggregate_id",
     "aggregate_type",
+    "body_lost",
     "by",
     "command_id",
     "date",

@@ -24,6 +24,7 @@ mod expected;
 mod expr;
 pub mod fields;
 mod gas;
+pub mod lost_body;
 mod missing_equals;
 pub mod native;
 mod opaque;
@@ -80,6 +81,12 @@ pub trait Program: Debug + Send + Sync {
     /// [`ProgramError`] when it does not match the schema that the manifest declares.
     fn check_value(&self, _name: &str, _value: &Value) -> Result<(), ProgramError> {
         Ok(())
+    }
+
+    /// Whether it may get the outcome of a call whose body is [lost](lost_body). A native program returns `true` if it ignores
+    /// the payload, or checks `event["body_lost"]`.
+    fn accepts_lost_body(&self, _event: &Value) -> bool {
+        false
     }
 
     /// The file and the line of the case that applies to these inputs, for an error.

@@ -16,6 +16,7 @@ pub use keywords::FORMATS;
 use super::ProgramError;
 use super::opaque::Opaque;
 use crate::cel::{Message, Quoting, Type};
+use crate::source::suggest::closest;
 use boon::{Compiler, Draft, SchemaIndex, Schemas, UrlLoader};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -65,13 +66,18 @@ impl fmt::Debug for PayloadSchema {
     }
 }
 
-/// Refuses to load schemas from outside the application.
-struct NoLoader;
+/// Refuses to load schemas from outside the application. It has the paths of those inside.
+struct NoLoader(Vec<String>);
 
 impl UrlLoader for NoLoader {
     fn load(&self, url: &str) -> Result<Value, Box<dyn Error>> {
         let file = url.strip_prefix(BASE).unwrap_or(url);
-        Err(format!("the application has no schema `{file}`").into())
+        let paths = || self.0.iter().map(String::as_str);
+        let close =
+            paths().find(|path| path.ends_with(&format!("/{file}"))).or_else(|| closest(file, paths()));
+
+        let proposal = close.map(|path| format!("; did you mean `{path}`?")).unwrap_or_default();
+        Err(format!("the application has no schema `{file}`{proposal}").into())
     }
 }
 
@@ -84,7 +90,7 @@ impl PayloadSchema {
         let mut compiler = Compiler::new();
         compiler.set_default_draft(Draft::V2020_12);
         compiler.enable_format_assertions();
-        compiler.use_loader(Box::new(NoLoader));
+        compiler.use_loader(Box::new(NoLoader(files.keys().cloned().collect())));
         exact::register_formats(&mut compiler);
 
         let used = keywords::used_files(&source, files);

@@ -25,6 +25,8 @@ pub struct Reader<'f> {
     used_definitions: BTreeSet<String>,
     /// The position of each line break in the file, if its text is known.
     line_ends: Option<Vec<usize>>,
+    /// Empty if it is not known.
+    text: &'f str,
     /// The schemas in files, by path.
     schema_files: Arc<BTreeMap<String, Value>>,
     /// The paths for which the program that is being checked asks, with `has` or `.?`.
@@ -35,6 +37,8 @@ pub struct Reader<'f> {
     pub(crate) callers: Option<Arc<BTreeSet<String>>>,
     /// Those of the expressions that were checked.
     pub(crate) optional_reads: Vec<OptionalRead>,
+    /// The trigger or the command whose program is being checked.
+    program: Option<String>,
 }
 
 /// A read with `.?` or `has`. It does not fail if its field is removed, so a change must look for it.
@@ -60,17 +64,19 @@ impl<'f> Reader<'f> {
             definitions: Definitions::default(),
             used_definitions: BTreeSet::new(),
             line_ends: None,
+            text: "",
             schema_files: Arc::default(),
             asked: BTreeSet::new(),
             requires_types: false,
             callers: None,
             optional_reads: Vec::new(),
+            program: None,
         }
     }
 
     /// Adds the text of the file, so that errors at run time can name lines.
-    pub fn with_text(self, text: &str) -> Self {
-        Self { line_ends: Some(text.match_indices('\n').map(|(at, _)| at).collect()), ..self }
+    pub fn with_text(self, text: &'f str) -> Self {
+        Self { line_ends: Some(text.match_indices('\n').map(|(at, _)| at).collect()), text, ..self }
     }
 
     pub(crate) const fn file(&self) -> &str {
@@ -165,6 +171,11 @@ impl<'f> Reader<'f> {
         std::mem::take(self.errors)
     }
 
+    /// Says for which trigger or command the next findings are.
+    pub(crate) fn set_program(&mut self, name: impl std::fmt::Display) {
+        self.program = self.reports_findings().then(|| name.to_string());
+    }
+
     /// Adds an error.
     pub fn error(&mut self, span: Span, message: String, help: Option<String>) {
         self.add(span, message, help, false);
@@ -220,22 +231,41 @@ impl<'f> Reader<'f> {
 
     fn add_finding(&mut self, span: Span, message: String, help: Option<String>, certainty: Certainty) {
         if !self.is_stored {
-            let error = Diagnostic::new(self.file, span, message);
-            self.errors.push(Diagnostic { help, is_warning: true, finding: Some(certainty), ..error });
+            self.add(span, message, help, true).finding = Some(certainty);
         }
     }
 
-    fn add(&mut self, span: Span, message: String, help: Option<String>, is_warning: bool) {
-        self.errors.push(Diagnostic { help, is_warning, ..Diagnostic::new(self.file, span, message) });
+    fn add(
+        &mut self,
+        span: Span,
+        message: String,
+        help: Option<String>,
+        is_warning: bool,
+    ) -> &mut Diagnostic {
+        let program = self.program.clone();
+        self.errors.push_mut(Diagnostic {
+            help,
+            is_warning,
+            program,
+            ..Diagnostic::new(self.file, span, message)
+        })
     }
 
     /// Adds an error inside an expression. The expression starts `skipped` bytes after the beginning of the node's text.
     pub fn expression_error(&mut self, node: &Node, skipped: usize, error: &ExprError) {
-        self.error(
-            part_of(node.span_after(skipped), error.at, error.len),
-            error.message.clone(),
-            error.help.clone(),
-        );
+        let span = part_of(node.span_after(skipped), error.at, error.len);
+        let help = self
+            .is_cut_by_comma(node)
+            .then(|| "a comma ends a value inside `{ }` or `[ ]`: put the expression into quotes".to_owned());
+        self.error(span, error.message.clone(), help.or_else(|| error.help.clone()));
+    }
+
+    /// Whether a string without quotes ends at a comma, inside a call or a string of its expression.
+    fn is_cut_by_comma(&self, node: &Node) -> bool {
+        let count = |c: char| node.as_text().unwrap_or_default().matches(c).count();
+        let is_open = count('(') > count(')') || count('\'') % 2 == 1;
+        let rest = self.text.get(node.span.end..).unwrap_or_default();
+        is_open && node.text_offset == 0 && rest.trim_start_matches(' ').starts_with(',')
     }
 
     pub fn text(&mut self, node: &Node) -> Option<String> {
@@ -255,6 +285,10 @@ impl<'f> Reader<'f> {
         let text = self.text(node)?;
         match Name::parse(&text) {
             Ok(name) => Some(name),
+            Err(_) if text.starts_with('=') => {
+                self.error(node.span, "this name must be a constant".to_owned(), None);
+                None
+            }
             Err(error) => {
                 self.error(node.span, error.to_string(), None);
                 None
@@ -379,6 +413,11 @@ impl<'n> Fields<'n> {
 
     /// Allows a field whose value is read elsewhere, so that [`finish`](Self::finish) does not report it.
     pub fn allow(&mut self, name: &'static str) {
+        self.known.push(name);
+    }
+
+    /// Lets messages suggest a [shorthand](crate::source::shorthand). The object itself no longer has it.
+    pub(crate) fn allow_shorthand(&mut self, name: &'static str) {
         self.known.push(name);
     }
 

@@ -26,6 +26,8 @@ pub struct Reads {
     required: BTreeSet<Path>,
     /// The paths that an expression asks for, with `has`, `.?` or `in`.
     pub(super) asked: BTreeSet<Path>,
+    /// The paths that an expression compares with `null`.
+    compared_with_null: BTreeSet<Path>,
     /// An expression does more than copy a value.
     calculates: bool,
     /// A release without types may have given another value for an expression.
@@ -88,8 +90,12 @@ impl Reads {
         // Whether a value exists does not depend on its type.
         let children = node.children();
         let has_null = children.iter().any(|child| matches!(child.form, ExprKind::Literal(Literal::Null)));
-        let asks_only =
-            matches!(node.form, ExprKind::Has(_)) || (matches!(node.form, ExprKind::Compare(..)) && has_null);
+        let tests_null = has_null && matches!(node.form, ExprKind::Compare(..));
+        if tests_null {
+            self.compared_with_null.extend(children.iter().filter_map(|child| Some(owned(&child.path()?))));
+        }
+
+        let asks_only = tests_null || matches!(node.form, ExprKind::Has(_));
         let divides = matches!(&node.form, ExprKind::Arithmetic(_, terms) if terms.iter().any(|term| term.operator == Operator::Divide));
         for child in children.into_iter().filter(|child| !asks_only || child.path().is_none()) {
             self.add_used(child, is_divided || divides);
@@ -144,8 +150,17 @@ impl Reads {
 
     /// Whether an expression names this path, or a part of its value.
     pub(crate) fn names(&self, path: &[&str]) -> bool {
+        self.required.iter().chain(&self.asked).any(|read| read.iter().take(path.len()).eq(path))
+    }
+
+    /// Whether it calculates with the value at this path, or with something that contains it.
+    pub(super) fn calculates_with(&self, path: &[&str]) -> bool {
         let path = owned(path);
-        self.required.iter().chain(&self.asked).any(|read| read.starts_with(&path))
+        self.used.iter().any(|used| path.starts_with(used))
+    }
+
+    pub(super) fn compares_with_null(&self, path: &[&str]) -> bool {
+        self.compared_with_null.contains(&owned(path))
     }
 
     /// Whether it calculates with a part of the payload of an event.

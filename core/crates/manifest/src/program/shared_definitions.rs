@@ -72,7 +72,9 @@ fn words(node: &Node, out: &mut BTreeSet<String>) {
     }
 }
 
-/// A name in a string of an expression is no use of a definition, so it closes no cycle.
+/// A name in a string, or after `.?`, is no use of a definition, so it closes no cycle.
+///
+/// [`words`] counts these, and must go on doing so: the definitions that it finds are a part of stored hashes.
 fn words_outside_strings(node: &Node) -> BTreeSet<String> {
     let Yaml::Text(text) = &node.value else { return BTreeSet::new() };
 
@@ -91,7 +93,7 @@ fn words_outside_strings(node: &Node) -> BTreeSet<String> {
     }
 
     let mut found = BTreeSet::new();
-    words(&Node { value: Yaml::Text(code), ..node.clone() }, &mut found);
+    words(&Node { value: Yaml::Text(code.replace(".?", ".")), ..node.clone() }, &mut found);
     found
 }
 

@@ -17,13 +17,23 @@ pub struct Diagnostic {
     pub is_warning: bool,
     /// If it is a warning of the type checker: how sure that is.
     pub finding: Option<Certainty>,
+    /// The trigger or the command whose program was checked. Several can share one part of a file.
+    pub program: Option<String>,
 }
 
 impl Diagnostic {
     /// An error without a proposal.
     #[must_use]
     pub fn new(file: &str, span: Span, message: String) -> Self {
-        Self { file: file.to_owned(), span, message, help: None, is_warning: false, finding: None }
+        Self {
+            file: file.to_owned(),
+            span,
+            message,
+            help: None,
+            is_warning: false,
+            finding: None,
+            program: None,
+        }
     }
 
     /// The line and the message. `text` is that of the file.

@@ -4,8 +4,10 @@ mod alignment;
 pub(crate) mod bare_keys;
 pub mod diagnostic;
 pub mod exact;
+pub mod identifiers;
 mod lines;
 pub mod repair;
+pub mod shorthand;
 pub mod yaml;
 
 pub use alignment::align;

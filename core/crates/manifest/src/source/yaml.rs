@@ -39,6 +39,28 @@ pub struct Key {
     pub text: String,
 }
 
+impl Key {
+    /// Its parts between separators, without the spaces around them. A part of a string with escapes has the whole position.
+    #[must_use]
+    pub fn split(&self, separator: char) -> Vec<Self> {
+        if !self.text.contains(separator) {
+            return vec![self.clone()];
+        }
+
+        let quotes = (self.span.end - self.span.start).checked_sub(self.text.len());
+        let mut next =
+            quotes.filter(|quotes| [0, 2].contains(quotes)).map(|quotes| self.span.start + quotes / 2);
+        let part = |text: &str| {
+            let start = next.map(|next| next + text.len() - text.trim_start().len());
+            next = next.map(|next| next + text.len() + 1);
+
+            let span = start.map_or(self.span, |start| Span { start, end: start + text.trim().len() });
+            Self { span, text: text.trim().to_owned() }
+        };
+        self.text.split(separator).map(part).collect()
+    }
+}
+
 #[derive(Clone, PartialEq, Debug)]
 pub enum Yaml {
     /// An empty value, `null` or `~`.
@@ -60,6 +82,18 @@ impl Node {
     pub fn field(&self, name: &str) -> Option<&Self> {
         let Yaml::Map(entries) = &self.value else { return None };
         entries.iter().find(|(key, _)| key.text == name).map(|(_, value)| value)
+    }
+
+    /// The key of a field, if this is an object that has it.
+    #[must_use]
+    pub fn key(&self, name: &str) -> Option<&Key> {
+        self.entries().iter().map(|(key, _)| key).find(|key| key.text == name)
+    }
+
+    /// A string with its position.
+    #[must_use]
+    pub fn as_key(&self) -> Option<Key> {
+        Some(Key { span: self.span, text: self.as_text()?.to_owned() })
     }
 
     /// Empty unless it is an object.

@@ -68,7 +68,9 @@ impl OutageState {
                 StoreError::Full | StoreError::DiskFull => {
                     store_failed("insufficient storage resources available")
                 }
-                StoreError::Io | StoreError::CommitUnknown => store_failed("input/output error"),
+                StoreError::Io | StoreError::CommitUnknown | StoreError::Busy => {
+                    store_failed("input/output error")
+                }
             }
         };
         Some(Response::NotPublished { stream: stream.to_string(), error })

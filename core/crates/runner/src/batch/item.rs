@@ -175,7 +175,7 @@ impl ItemResult {
     pub(crate) fn of_refusal(refusal: &Refusal) -> Self {
         Self::refused(match refusal {
             Refusal::CannotStart { .. } => {
-                "its program fails on the first event: `saga restart --dry-run` shows the error".to_owned()
+                "its program fails: `saga restart --dry-run` shows the error".to_owned()
             }
             Refusal::Invalid { field, .. } => {
                 format!("its saga cannot process the {field}: the action for this item alone shows the error")

@@ -3,6 +3,7 @@
 use super::TABLE;
 use super::item::ItemOutcome;
 use super::keys::{self, Section};
+use crate::saga::FromStep;
 use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::envelope::EffectOutcome;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId, derive_hex};
@@ -101,6 +102,7 @@ pub enum Action {
     Migrate,
     RetryStuck,
     Restart,
+    RestartFrom(FromStep),
     Signal { signal: Name, payload: Value },
     Retry { may_repeat: bool },
     Settle { outcome: EffectOutcome, payload: Value },
@@ -135,6 +137,7 @@ impl Action {
             | Self::Migrate
             | Self::RetryStuck
             | Self::Restart
+            | Self::RestartFrom(_)
             | Self::Retry { .. } => 0,
         }
     }
@@ -148,7 +151,7 @@ impl Action {
             Self::Kill => ActionName::Kill,
             Self::Migrate => ActionName::Migrate,
             Self::RetryStuck => ActionName::RetryStuck,
-            Self::Restart => ActionName::Restart,
+            Self::Restart | Self::RestartFrom(_) => ActionName::Restart,
             Self::Signal { .. } => ActionName::Signal,
             Self::Retry { .. } => ActionName::Retry,
             Self::Settle { .. } => ActionName::Settle,

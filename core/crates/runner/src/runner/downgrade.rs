@@ -12,7 +12,7 @@ use crate::saga::instance::extent::entry_key;
 use crate::saga::lineage::Lineage;
 use crate::saga::queries::open_work::OpenWork;
 use crate::saga::{Incoming, Instance, Owned, index, keys};
-use cloudlysis_delivery::effect::LedgerRow;
+use cloudlysis_delivery::effect::{LedgerRow, job};
 use cloudlysis_machine::wire::id::Name;
 use cloudlysis_machine::{ReadTxn, Result, Table, WriteBatch, json};
 use serde_json::{Value, json};
@@ -25,6 +25,10 @@ pub const EXPANDED_TABLES: [Table; 6] =
 pub fn downgrade_obstacle(txn: &dyn ReadTxn) -> Result<Option<String>> {
     if let Some(why) = lost_pin(txn)? {
         return Ok(Some(why));
+    }
+
+    if job::has_slots(txn)? {
+        return Ok(Some("jobs with `at_once` are open: start the runner, and let them finish".into()));
     }
 
     let has_upcast = |row: stored_app::Row| row.app.files.values().any(|text| text.contains("upcast"));

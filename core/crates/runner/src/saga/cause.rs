@@ -45,7 +45,7 @@ impl WaitCause {
             Self::EffectFailing => "a call has failed, and is retried",
             Self::Paused => "an operator has paused the instance",
             Self::TimerOverdue => "a timer is overdue",
-            Self::Throttled => "the calls of an effect have reached its `limits`",
+            Self::Throttled => "the calls or jobs of an effect have reached a limit",
             Self::NoWorker => "no worker has taken a job yet",
             Self::InProgress => "a step is in progress",
             Self::ChildSaga => "a child saga has not finished",

@@ -144,7 +144,7 @@ pub(crate) fn correlated(
 
     // Producers that count versions can repeat an event with another sequence: the version identifies it.
     let cause = if message.version > 0 {
-        format!("event/{}/{}/{version}", message.aggregate, message.id.token())
+        cause_of_version(message, version)
     } else {
         format!("seq/{stream_seq}/{nth}")
     };
@@ -157,4 +157,9 @@ pub(crate) fn correlated(
         is_as_stored: true,
         ..InstanceEvent::new(key, cause, trigger, event, message.context.clone())
     }))
+}
+
+/// The cause of an event whose producer counts versions.
+pub(crate) fn cause_of_version(message: &EventMessage, version: u64) -> String {
+    format!("event/{}/{}/{version}", message.aggregate, message.id.token())
 }

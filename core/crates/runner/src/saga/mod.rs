@@ -121,7 +121,7 @@ pub use message::{
 pub use operate::compare;
 pub use operate::migrate::MigrationObstacle;
 pub use operate::replay::{ReplayCounts, ReplayResult};
-pub use operate::restart::Restart;
+pub use operate::restart::{FromStep, Leftover, Restart, StepRequest, StepRequestError};
 pub use operate::{CommandResult, InstanceAfterCommand, Operation, Verb};
 pub use owned::Owned;
 pub use queries::abandoned::abandoned;

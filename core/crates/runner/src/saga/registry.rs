@@ -31,6 +31,8 @@ cloudlysis_machine::register! {
         SAGA_23 = "INV-SAGA-23", "each open instance has exactly one cause, and all lists and counts agree about it";
         SAGA_24 = "INV-SAGA-24", "if the event stream has the command that has completed an instance, its rebuild needs no decision";
         SAGA_27 = "INV-SAGA-27", "`for_rows` sends one command for a row that matches throughout, and at most one for any other row";
+        SAGA_28 = "INV-SAGA-28", "a restart keeps no step that was undone, and no step is undone twice";
+        SAGA_29 = "INV-SAGA-29", "a restart from a step repeats work that may have happened, and is not undone, only if the operator has named it";
         SAGA_25 = "INV-SAGA-25", "a new call that follows a repeated read is made only if an operator allows that";
         DEP_8 = "INV-DEP-8", "a migration changes definition, state and timers together and once, and keeps the meaning of the state";
         DEP_9 = "INV-DEP-9", "no instance runs a program that a plan has found unfit, unless a deployer has accepted that";
@@ -60,6 +62,8 @@ cloudlysis_machine::register! {
         SAGA_FORGET_DROPPED = "SagaForgetDropped", "an instance still waits for a result that an operator has discarded";
         SAGA_NAMES_BY_CAUSE = "SagaNamesByCause", "the id of a work item is derived from the event that caused it";
         SAGA_RESTART_REPEATS = "SagaRestartRepeats", "the work items of a restarted instance have the same ids as before";
+        SAGA_RESTART_KEEPS_UNDONE = "SagaRestartKeepsUndone", "a restart from a step keeps an earlier step that was undone";
+        SAGA_RESTART_IGNORES_LEFTOVERS = "SagaRestartIgnoresLeftovers", "a restart from a step is made although a leftover is not named";
         SAGA_RESTART_OMITS_CAUSE = "SagaRestartOmitsCause", "a restarted instance has no row in `saga_cause`, so lists of open instances omit it";
         SAGA_INDEX_KEEPS_OLD = "SagaIndexKeepsOld", "an instance that moves to another step stays in the index at the old one too";
         SAGA_HIDES_IGNORED_START = "SagaHidesIgnoredStart", "a finished instance ignores a new start event, and does not report it";

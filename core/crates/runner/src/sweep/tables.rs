@@ -134,7 +134,7 @@ fn open(_: &[u8], effect: &[u8]) -> Option<(String, Option<Row>)> {
     Some((token(effect, 1)?.to_owned(), Some((Table::Effect, effect.to_vec()))))
 }
 
-/// The same for a job. It can have two entries, and only one of them counts its row.
+/// The same for a job. It can have several entries, and only one of them counts its row.
 fn job(key: &[u8], effect: &[u8]) -> Option<(String, Option<Row>)> {
     let (tenant, row) = open(key, effect)?;
     Some((tenant, row.filter(|_| is_due_key(key))))

@@ -353,11 +353,7 @@ impl HeedStore {
             match result {
                 // The map was too small, and is larger now: try again.
                 Err(StoreError::Full) if self.grow().unwrap_or(false) => {}
-                Ok(())
-                | Err(StoreError::Full | StoreError::DiskFull | StoreError::Io | StoreError::CommitUnknown) =>
-                {
-                    return result;
-                }
+                Ok(()) | Err(_) => return result,
             }
         }
     }
@@ -404,7 +400,11 @@ impl HeedStore {
     /// For reading beside the writer.
     #[must_use]
     pub fn snapshots(&self) -> Snapshots {
-        Snapshots { current: Arc::clone(&self.current), totals: Arc::clone(&self.totals), has_waited: false }
+        Snapshots {
+            current: Arc::clone(&self.current),
+            totals: Arc::clone(&self.totals),
+            is_up_to_date: None,
+        }
     }
 
     /// Doubles the map after [`StoreError::Full`]; `false` if it has its largest size.
@@ -548,7 +548,7 @@ fn commit(shared: &Shared, mut rows: RowsTxn<'_>) -> Result<(), StoreError> {
     rows.txn.commit().map_err(|error| match store_error(&error) {
         full @ (StoreError::Full | StoreError::DiskFull) => full,
         // The data may or may not be on disk.
-        StoreError::Io | StoreError::CommitUnknown => StoreError::CommitUnknown,
+        StoreError::Io | StoreError::CommitUnknown | StoreError::Busy => StoreError::CommitUnknown,
     })?;
     shared.totals.stored.fetch_add(1, Ordering::Relaxed);
     Ok(())

@@ -1,5 +1,6 @@
 //! Access to a store beside its writer: snapshots of the committed rows, and statistics.
 
+use super::visible::{QUERY_WAIT_MAX, READ_WAIT_MAX};
 use super::{Current, Rewrites, Tables, Totals, get, rows, scan, store_error};
 use cloudlysis_machine::store::Visit;
 use cloudlysis_machine::{ReadTxn, StoreError, Table};
@@ -7,14 +8,15 @@ use heed::{RoTxn, WithoutTls};
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLockReadGuard};
+use std::time::Duration;
 
 /// Creates snapshots of a partition. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Snapshots {
     pub(super) current: Current,
     pub(super) totals: Arc<Totals>,
-    /// Whether [`Self::up_to_date`] has waited for the checkpoint.
-    pub(super) has_waited: bool,
+    /// After a wait for the checkpoint: whether it has come in time.
+    pub(super) is_up_to_date: Option<bool>,
 }
 
 /// A consistent state of the committed rows.
@@ -47,29 +49,40 @@ impl Snapshots {
     ///
     /// Requests of clients use it: each wait in [`Self::read`] takes a thread, and each thread takes megabytes.
     pub async fn up_to_date(&self) -> Self {
-        self.totals.visible.wait_as_task().await;
-        Self { has_waited: true, ..self.clone() }
+        self.after_wait(READ_WAIT_MAX).await
     }
 
-    /// Like [`Self::read`], for a reader that is likely to come again. The next turn is committed to LMDB at once, so that
-    /// frequent readers do not wait for checkpoints.
+    /// The same before [`Self::read_for_query`].
+    pub async fn up_to_date_for_query(&self) -> Self {
+        self.after_wait(QUERY_WAIT_MAX).await
+    }
+
+    pub(super) async fn after_wait(&self, timeout: Duration) -> Self {
+        Self { is_up_to_date: Some(self.totals.visible.wait_as_task(timeout).await), ..self.clone() }
+    }
+
+    /// Like [`Self::read`], for a reader that is likely to come again, and that accepts older rows if the writer is busy. The
+    /// next turn is committed to LMDB at once, so that frequent readers do not wait for checkpoints.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// If LMDB refuses the read transaction.
     pub fn read_for_query<R>(&self, read: impl FnOnce(&dyn ReadTxn) -> R) -> Result<R, StoreError> {
         self.totals.visible.queried();
-        self.read(read)
+        if self.is_up_to_date.is_none() {
+            self.totals.visible.wait(QUERY_WAIT_MAX);
+        }
+        self.read_last_checkpoint(read)
     }
 
     /// Calls `read` with a snapshot of everything that was committed before this call. It should be short, because LMDB
     /// cannot reuse the pages of a snapshot. Do not call it on the writer's thread: it would wait for itself.
     ///
     /// # Errors
-    /// If LMDB refuses the read transaction.
+    /// If LMDB refuses the read transaction, or if the writer does not make its turns visible in time.
     pub fn read<R>(&self, read: impl FnOnce(&dyn ReadTxn) -> R) -> Result<R, StoreError> {
         // Turns that are only in the journal must reach LMDB first.
-        if !self.has_waited {
-            self.totals.visible.wait();
+        if !self.is_up_to_date.unwrap_or_else(|| self.totals.visible.wait(READ_WAIT_MAX)) {
+            return Err(StoreError::Busy);
         }
         self.read_last_checkpoint(read)
     }
@@ -77,7 +90,7 @@ impl Snapshots {
     /// Like [`Self::read`], but it causes no checkpoint. So it does not see the turns that are only in the journal.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// If LMDB refuses the read transaction.
     pub fn read_last_checkpoint<R>(&self, read: impl FnOnce(&dyn ReadTxn) -> R) -> Result<R, StoreError> {
         let mut read = Some(read);
         let mut result = None;

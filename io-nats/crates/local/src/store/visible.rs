@@ -5,8 +5,10 @@ use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How long a reader waits for an idle writer. After that it reads what is in LMDB.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a reader that needs the latest turns waits for a busy writer.
+pub(super) const READ_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The same for a query. After that it reads what is in LMDB, because a view may lag behind its stream anyway.
+pub(super) const QUERY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Counts the durable turns, and those that readers can see.
 #[derive(Debug, Default)]
@@ -58,13 +60,23 @@ impl Visible {
         *self.readable.lock().unwrap_or_else(PoisonError::into_inner) >= self.durable.load(Ordering::Acquire)
     }
 
-    /// Waits until everything that is durable now is visible.
-    pub(super) fn wait(&self) {
-        self.wait_at_most(WAIT_MAX);
+    /// Waits until everything that is durable now is visible. Returns `false` after the timeout.
+    pub(super) fn wait(&self, timeout: Duration) -> bool {
+        let wanted = self.durable.load(Ordering::Acquire);
+        let readable = self.readable.lock().unwrap_or_else(PoisonError::into_inner);
+        if *readable >= wanted {
+            return true;
+        }
+
+        self.request();
+        block(|| {
+            let waited = self.advanced.wait_timeout_while(readable, timeout, |readable| *readable < wanted);
+            !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
+        })
     }
 
     /// Like [`Self::wait`], but it needs no thread.
-    pub(super) async fn wait_as_task(&self) {
+    pub(super) async fn wait_as_task(&self, timeout: Duration) -> bool {
         let wanted = self.durable.load(Ordering::Acquire);
         let is_visible = || *self.readable.lock().unwrap_or_else(PoisonError::into_inner) >= wanted;
 
@@ -78,40 +90,32 @@ impl Visible {
                 advanced.await;
             }
         };
-        let _ = tokio::time::timeout(WAIT_MAX, wait).await;
+        tokio::time::timeout(timeout, wait).await.is_ok()
     }
 
     fn request(&self) {
         self.requested.store(true, Ordering::Relaxed);
         self.wake.notify_one();
     }
-
-    fn wait_at_most(&self, timeout: Duration) {
-        let wanted = self.durable.load(Ordering::Acquire);
-        let readable = self.readable.lock().unwrap_or_else(PoisonError::into_inner);
-        if *readable >= wanted {
-            return;
-        }
-        self.request();
-        block(|| drop(self.advanced.wait_timeout_while(readable, timeout, |readable| *readable < wanted)));
-    }
 }
 
 /// Blocks the thread, but not its runtime: a writer whose journal is in a stream needs that to finish its turn.
 #[cfg(not(network_simulation))]
-fn block(wait: impl FnOnce()) {
+fn block(wait: impl FnOnce() -> bool) -> bool {
     use tokio::runtime::{Handle, RuntimeFlavor};
 
     if Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread) {
-        tokio::task::block_in_place(wait);
+        tokio::task::block_in_place(wait)
     } else {
-        wait();
+        wait()
     }
 }
 
 /// In the simulation the writer shares this thread, so it cannot run while a reader waits.
 #[cfg(network_simulation)]
-fn block(_: impl FnOnce()) {}
+fn block(_: impl FnOnce() -> bool) -> bool {
+    true
+}
 
 #[cfg(test)]
 mod tests {
@@ -129,7 +133,7 @@ mod tests {
             for_writer.committed();
         });
         let reader = tokio::spawn(async move {
-            visible.wait_at_most(Duration::from_secs(60));
+            assert!(visible.wait(Duration::from_secs(60)));
             *visible.readable.lock().expect("no panic")
         });
 
@@ -141,10 +145,7 @@ mod tests {
         let visible = Visible::default();
         visible.journaled();
 
-        let reader = async || {
-            visible.wait_as_task().await;
-            visible.has_all_turns()
-        };
+        let reader = async || visible.wait_as_task(Duration::from_secs(60)).await && visible.has_all_turns();
         let writer = async {
             visible.requested().await;
             visible.committed();

@@ -112,7 +112,7 @@ fn transitions(entries: Vec<Entry<'_>>, earlier_works: u64, works: &[Work]) -> V
     let mut earlier_status = Cow::from("running");
 
     let mut steps = Vec::new();
-    for Entry { at, received, decided: Decided { work, timers, status } } in entries {
+    for Entry { at, received, decided: Decided { work, timers, status }, cause: _ } in entries {
         let mut step = Step::of(at, received);
         if history::is_final(&earlier_status) {
             step.detail = Some("ignored, because the instance had finished".to_owned());

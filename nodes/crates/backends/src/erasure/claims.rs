@@ -50,13 +50,15 @@ fn filter() -> String {
 }
 
 impl ClaimIndex {
-    /// Reads the new claims. The stream had reached `last_seq` before this call.
-    pub(super) async fn update(
-        &mut self,
-        broker: &JetStreamClient,
-        last_seq: u64,
-    ) -> Result<(), ErasureError> {
+    /// Reads all claims that the stream has by now.
+    pub(super) async fn update(&mut self, broker: &JetStreamClient) -> Result<(), ErasureError> {
         let filter = filter();
+        let stream = broker.stream(PlatformStream::AggregateEvents);
+        let ApiResponse::Ok(last) = broker.message(stream, MessageSelector::LastOn(&filter)).await else {
+            return Err(ErasureError::NoResponse);
+        };
+
+        let last_seq = last.map_or(0, |claim| claim.seq);
         while self.read_up_to < last_seq {
             let Outcome::Done(Tail { messages, complete }) =
                 load::tail(broker, &filter, self.read_up_to + 1, READ_AT_ONCE).await
@@ -91,7 +93,7 @@ impl ClaimIndex {
         aggregates: &Aggregates,
     ) -> Result<BTreeSet<AggregateKey>, ErasureError> {
         if !self.watched.is_empty() {
-            self.update_to_end(&aggregates.broker).await?;
+            self.update(&aggregates.broker).await?;
         }
 
         for suspect in self.suspects.clone() {
@@ -100,15 +102,6 @@ impl ClaimIndex {
             }
         }
         Ok(self.suspects.clone())
-    }
-
-    /// Reads all claims that the stream has by now.
-    async fn update_to_end(&mut self, broker: &JetStreamClient) -> Result<(), ErasureError> {
-        let stream = broker.stream(PlatformStream::AggregateEvents);
-        let ApiResponse::Ok(last) = broker.message(stream, MessageSelector::LastOn(&filter())).await else {
-            return Err(ErasureError::NoResponse);
-        };
-        self.update(broker, last.map_or(0, |claim| claim.seq)).await
     }
 
     /// The sequences of the claims that the stream still has of this aggregate.

@@ -55,6 +55,11 @@ impl Kind {
         found.or_else(|| status.metadata().contains_key(INCOMPLETE_METADATA).then_some(INCOMPLETE))
     }
 
+    #[must_use]
+    pub fn is_kind_of(self, problem: &Problem) -> bool {
+        problem.code() == self.code
+    }
+
     fn problem(self, detail: impl Display) -> Problem {
         let problem = Problem::new(self.http_status, self.code, detail.to_string());
         if self.http_status.is_server_error() { problem.retryable(1_000) } else { problem }

@@ -81,7 +81,10 @@ pub async fn follow(shared: Weak<Shared>, broker: JetStreamClient, store_id: Str
             let mut of_view = versions.iter().filter(|(other, _)| other == view).map(|(_, other)| other);
             let shown = of_view.clone().find(|other| other.role.is_serving()).or_else(|| of_view.next());
             let is_shown = shown == Some(version);
-            meter.update(is_shown.then_some(view), version, stream.as_ref()).await;
+            if let Some(stream) = &stream {
+                meter.update(version, replaced_by(version, &versions), stream).await;
+            }
+            meter.report(is_shown.then_some(view), version);
         }
 
         // Wakes the queries that wait for a position: `complete_up_to` may have reached it.
@@ -94,6 +97,12 @@ pub async fn follow(shared: Weak<Shared>, broker: JetStreamClient, store_id: Str
         // A node that starts has no versions yet, and can be ready only after their first measurement.
         task::tick(if reported.is_empty() { PAUSE / 10 } else { PAUSE }).await;
     }
+}
+
+/// The version whose place this one will take, if it is a replacement.
+fn replaced_by<'v>(version: &VersionRecord, all: &'v [(Name, VersionRecord)]) -> Option<&'v Name> {
+    let (_, old) = all.iter().find(|(_, old)| old.of_replacement().as_ref() == Some(version))?;
+    Some(&old.name)
 }
 
 /// One round of measurements.
@@ -130,14 +139,14 @@ impl Meter<'_> {
         ok(response)
     }
 
-    /// Measures a version and updates its metrics. With `view`, the lag is also reported as that of the view.
-    async fn update(&mut self, view: Option<&Name>, version: &VersionRecord, stream: Option<&StreamInfo>) {
-        if let Some(stream) = stream
-            && let Ok(Some(lag)) = timeout(2 * PAUSE, self.measure(version, stream)).await
-        {
+    async fn update(&mut self, version: &VersionRecord, replaces: Option<&Name>, stream: &StreamInfo) {
+        if let Ok(Some(lag)) = timeout(2 * PAUSE, self.measure(version, replaces, stream)).await {
             self.shared.lags.send_modify(|lags| _ = lags.insert(version.name.clone(), lag));
         }
+    }
 
+    /// Updates the metrics of a version. With `view`, the lag is also reported as that of the view.
+    fn report(&self, view: Option<&Name>, version: &VersionRecord) {
         let Some(lag) = self.shared.lag(&version.name) else { return };
         if let Some(checkpoint) = self.read(|txn| version.checkpoint(txn)) {
             telemetry::consumer("projection", version.consumer.as_str(), lag.messages, checkpoint.seq);
@@ -148,7 +157,12 @@ impl Meter<'_> {
     }
 
     /// Measures the lag of a version, and renews its lease. `None` if the store or the broker does not answer.
-    async fn measure(&mut self, version: &VersionRecord, stream: &StreamInfo) -> Option<Lag> {
+    async fn measure(
+        &mut self,
+        version: &VersionRecord,
+        replaces: Option<&Name>,
+        stream: &StreamInfo,
+    ) -> Option<Lag> {
         let stream_end = stream.state.last_seq;
         let endpoint = self.broker.names().consumer_endpoint("INFO", STREAM, version.consumer.as_str());
         let info = ok(self.broker.api::<ConsumerInfo>(&endpoint, &Value::Null).await);
@@ -202,7 +216,12 @@ impl Meter<'_> {
         };
 
         let first_missing = deferred.unwrap_or(seq.max(complete_up_to) + 1);
-        let age_ms = if messages > 0 { self.age_ms(version, first_missing).await? } else { 0 };
+        let age_ms = match replaces.and_then(|old| self.shared.lag(old)) {
+            _ if messages == 0 => 0,
+            // A replacement serves only when it has reached the old copy. A search among old events would stall the stream.
+            Some(old) => old.ms(),
+            None => self.age_ms(version, first_missing).await?,
+        };
 
         // An estimate from the rate since the previous measurement. There is none unless the lag has shrunk.
         let remaining_ms = previous.and_then(|previous| {

@@ -334,7 +334,7 @@ impl Queries {
             Freshness { at_least, wait_ms: *wait_ms, stale_ok: *stale_ok, routing: routing.as_ref() };
         let stale = self.0.wait_for_all(&parsed, freshness).await?;
         if !self.0.is_being_built(&parsed) {
-            parsed.snapshots = parsed.snapshots.up_to_date().await;
+            parsed.snapshots = parsed.snapshots.up_to_date_for_query().await;
         }
 
         let response = self.0.search(&parsed, |search| self.0.get(search, &parsed, request, &id))?;

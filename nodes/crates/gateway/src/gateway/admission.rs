@@ -16,6 +16,7 @@
 mod caller;
 mod impersonation;
 mod permit;
+mod refusals;
 mod webhook;
 
 pub(super) use permit::Permit;
@@ -36,7 +37,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cloudlysis_backends::upstream::{Call, Upstream};
 use cloudlysis_backends::versions::Versions;
-use cloudlysis_core::access::{Action, AdminVerb, Allowed, Denied, JobStep, Rights, RowRule, Scope, decide};
+use cloudlysis_core::access::{Action, AdminVerb, Allowed, JobStep, Rights, RowRule, Scope, decide};
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::secrets::Secrets;
 use cloudlysis_process::application::{ApplicationError, CurrentApp};
@@ -47,6 +48,7 @@ use cloudlysis_process::problem::{Problem, is_grpc};
 use cloudlysis_process::settings::{Key, Settings, Tenancy};
 use cloudlysis_process::telemetry::{gateway as metrics, traces};
 use cloudlysis_process::token::Guard;
+use refusals::{explain, forbidden, unauthenticated};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -57,9 +59,6 @@ use tracing::{Instrument, Span};
 const ADMIN_DEADLINE: Duration = Duration::from_secs(90);
 /// The same for a drain or a reload, which an operator can allow an hour.
 const DRAIN_DEADLINE: Duration = Duration::from_secs(3_660);
-
-/// An audit record says for this number of grants why they do not apply.
-const EXPLAINED_GRANTS_MAX: usize = 8;
 
 /// The kind of the routes whose requests are signed.
 pub(super) const WEBHOOK: &str = "webhook";
@@ -392,6 +391,11 @@ impl Incoming {
         Ok(Self { identity: self.authenticate(request).await?, is_continued: true, ..self.clone() })
     }
 
+    /// The version of the application that the gateway has now.
+    pub(super) fn version(&self) -> u32 {
+        (self.gateway.app)().version()
+    }
+
     /// Earlier roles would allow what the active version forbids. Without any, callers would be refused for good.
     pub(super) fn check_version(&self) -> Result<(), Problem> {
         let why = self.gateway.versions.why_unusable();
@@ -417,7 +421,7 @@ impl Incoming {
             requested.or_else(|| (has_default && !self.has_one_tenant()).then(TenantId::default_tenant));
 
         // A switch before the decision only makes the nodes refuse the call.
-        let version = (self.gateway.app)().version();
+        let version = self.version();
         let Authorization { tenant, rule, rows, is_reported } =
             self.authorize(requested.as_ref(), &action, ids)?;
         let Treatment { class, deadline, is_audited } = self.treatment(&action);
@@ -590,39 +594,4 @@ struct Treatment {
     class: Option<Class>,
     deadline: Duration,
     is_audited: bool,
-}
-
-fn unauthenticated(error: AuthenticationError) -> Problem {
-    let problem = |status, code| Problem::new(status, code, error.to_string());
-    match error {
-        AuthenticationError::Missing => problem(StatusCode::UNAUTHORIZED, "unauthenticated"),
-        AuthenticationError::Invalid(_) => problem(StatusCode::UNAUTHORIZED, "invalid_token"),
-        AuthenticationError::KeysUnavailable => {
-            problem(StatusCode::SERVICE_UNAVAILABLE, "keys_unavailable").retryable(5_000)
-        }
-    }
-}
-
-/// Why an action is denied, for the audit log. The caller is not told about the grants.
-fn explain(denied: Denied, rights: &Rights) -> String {
-    let mut text = denied.to_string();
-    if denied == Denied::NoGrant {
-        text.extend(rights.not_granted.iter().take(EXPLAINED_GRANTS_MAX).map(|why| format!("; {why:.300}")));
-    }
-    text
-}
-
-fn forbidden(denied: Denied, caller: &str, action: &Action<'_>) -> Problem {
-    if denied == Denied::TenantRequired {
-        return Problem::new(
-            StatusCode::BAD_REQUEST,
-            denied.reason(),
-            format!("{denied}: use `x-tenant-id` or --tenant"),
-        );
-    }
-    Problem::new(
-        StatusCode::FORBIDDEN,
-        "forbidden",
-        format!("`{:.200}` is denied for {caller}: {denied}", action.to_string()),
-    )
 }

@@ -59,22 +59,39 @@ pub(super) async fn body(
 /// Only the bytes that have arrived count, so a sender cannot use up the budget by sending nothing.
 pub(super) async fn body_within(
     reservation: Reservation<'static>,
-    mut body: Body,
+    body: Body,
     bytes_max: usize,
     payload_bytes_max: usize,
 ) -> Result<Received, Problem> {
+    let received = beginning_of_body(reservation, body, bytes_max + 1).await?;
+    if received.len() > bytes_max {
+        return Err(body_too_large(payload_bytes_max));
+    }
+    Ok(received)
+}
+
+pub(super) fn body_too_large(payload_bytes_max: usize) -> Problem {
+    let detail = format!("the body is too large; a payload may have {payload_bytes_max} bytes");
+    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", detail)
+}
+
+/// Reads a body up to its end, or until it has this many bytes.
+pub(super) async fn beginning_of_body(
+    reservation: Reservation<'static>,
+    mut body: Body,
+    bytes_max: usize,
+) -> Result<Received, Problem> {
     let mut received = Received { bytes: Vec::new(), reservation };
 
-    while let Some(frame) = body.frame().await {
+    while received.len() < bytes_max
+        && let Some(frame) = body.frame().await
+    {
         let frame = frame
             .map_err(|error| bad_request("unreadable_body", format!("the body cannot be read: {error}")))?;
         let Some(chunk) = frame.data_ref() else { continue };
-        if received.len() + chunk.len() > bytes_max {
-            let detail = format!("the body is too large; a payload may have {payload_bytes_max} bytes");
-            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", detail));
-        }
 
-        received.bytes.extend_from_slice(chunk);
+        let room = bytes_max - received.len();
+        received.bytes.extend_from_slice(&chunk[..chunk.len().min(room)]);
         received.reservation.grow_to(received.bytes.capacity())?;
     }
     Ok(received)

@@ -15,6 +15,7 @@ use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use cloudlysis_backends::projection::errors::DECLINED;
 use cloudlysis_backends::projection::{REVISION, TOTALS_TIME_MAX, wait_time};
 use cloudlysis_backends::upstream::Retry;
 use cloudlysis_core::access::Action;
@@ -167,8 +168,27 @@ fn is_too_old_for_page(request: &ListRequest, response: &ListResponse) -> bool {
         || (needs_revision && response.revision < REVISION)
 }
 
+/// Whether a node may have refused a query only because a deployment came after its permit. Then it needs a new permit.
+fn is_overtaken<T>(incoming: &Incoming, version: u32, response: &Result<T, Problem>) -> bool {
+    response.as_ref().is_err_and(|problem| DECLINED.is_kind_of(problem) && incoming.version() > version)
+}
+
 /// Reads a row if it is permitted. Sets the tenant of the message to that of the permit.
 pub(super) async fn get(
+    incoming: &Incoming,
+    tenant: Option<TenantId>,
+    message: &mut GetRequest,
+) -> Result<GetResponse, Problem> {
+    loop {
+        let version = incoming.version();
+        let response = get_once(incoming, tenant.clone(), message).await;
+        if !is_overtaken(incoming, version, &response) {
+            return response;
+        }
+    }
+}
+
+async fn get_once(
     incoming: &Incoming,
     tenant: Option<TenantId>,
     message: &mut GetRequest,
@@ -247,9 +267,23 @@ pub(super) async fn page(
     tenant: Option<TenantId>,
     mut message: ListRequest,
 ) -> Result<ListResponse, Problem> {
-    let permit = permit(incoming, tenant, &mut message)?;
+    loop {
+        let version = incoming.version();
+        let response = page_once(incoming, tenant.clone(), &mut message).await;
+        if !is_overtaken(incoming, version, &response) {
+            return response;
+        }
+    }
+}
 
-    let message = &message;
+async fn page_once(
+    incoming: &Incoming,
+    tenant: Option<TenantId>,
+    message: &mut ListRequest,
+) -> Result<ListResponse, Problem> {
+    let permit = permit(incoming, tenant, message)?;
+
+    let message = &*message;
     let wait = wait_time(&message.at_least, message.wait_ms);
     let wait =
         if has_totals(message) { Wait::WhileAdding(wait + TOTALS_TIME_MAX) } else { Wait::ForPosition(wait) };

@@ -1,7 +1,7 @@
 //! Gives each part of a graph its place. Edges connect only neighbouring columns, so no edge crosses a box.
 //!
 //! ```text
-//! views ◄── aggregates: commands ◄── sagas, schedules ──► effects
+//! views ◄── aggregates: commands ◄── sagas, schedules ──► effects, reads
 //!                       events   ──►
 //! ```
 //!
@@ -65,7 +65,7 @@ const fn column(kind: Kind) -> usize {
         Kind::View => VIEWS,
         Kind::Aggregate | Kind::Command | Kind::Event => AGGREGATES,
         Kind::Saga | Kind::Schedule | Kind::Webhook => SAGAS,
-        Kind::Effect => EFFECTS,
+        Kind::Effect | Kind::ViewRead | Kind::AggregateRead => EFFECTS,
     }
 }
 

@@ -13,7 +13,7 @@ pub fn write(graph: &Graph) -> String {
             Kind::Aggregate => format!("  subgraph n{at} [{label}]"),
             Kind::Command => format!("    n{at}[{label}]"),
             Kind::Event => format!("    n{at}([{label}])"),
-            Kind::View => format!("  n{at}[({label})]"),
+            Kind::View | Kind::ViewRead | Kind::AggregateRead => format!("  n{at}[({label})]"),
             Kind::Saga => format!("  n{at}[[{label}]]"),
             Kind::Schedule | Kind::Webhook => format!("  n{at}{{{{{label}}}}}"),
             Kind::Effect => format!("  n{at}[/{label}/]"),

@@ -16,6 +16,8 @@ pub use layout::Diagram;
 
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::manifest::{App, MessageKind, ScheduleTarget, WorkKind};
+use cloudlysis_core::program::contract::ReadSource;
+use cloudlysis_core::wire::envelope::ERASED;
 use cloudlysis_core::wire::id::Name;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +33,9 @@ enum Kind {
     Schedule,
     Effect,
     Webhook,
+    /// It stands for the view beside the effects, so that no edge crosses the aggregates.
+    ViewRead,
+    AggregateRead,
 }
 
 impl Kind {
@@ -44,6 +49,8 @@ impl Kind {
             Self::Schedule => "schedule",
             Self::Effect => "effect",
             Self::Webhook => "webhook",
+            Self::ViewRead => "read of view",
+            Self::AggregateRead => "read of aggregate",
         }
     }
 }
@@ -86,6 +93,7 @@ impl Graph {
             parts.push(Part::new(Kind::Aggregate, name));
             parts.extend(aggregate.commands.keys().map(|command| Part::inside(name, Kind::Command, command)));
             parts.extend(aggregate.events.keys().map(|event| Part::inside(name, Kind::Event, event)));
+            parts.extend(erased_event(app, name).map(|erased| Part::inside(name, Kind::Event, erased)));
         }
 
         // A manifest can name an event by a former name. The part has the current one.
@@ -102,15 +110,8 @@ impl Graph {
         for (name, definition) in &app.sagas {
             let saga = Part::new(Kind::Saga, name);
             edges.extend(definition.correlate.keys().map(|source| (event(source), saga.clone())));
-            edges.extend(definition.steps().filter_map(|(_, work)| match work {
-                WorkKind::Command { aggregate, command } | WorkKind::ForRows { aggregate, command, .. } => {
-                    Some((saga.clone(), Part::inside(aggregate, Kind::Command, command)))
-                }
-                WorkKind::Effect { effect } => Some((saga.clone(), Part::new(Kind::Effect, effect))),
-                WorkKind::Saga { saga: child } => Some((saga.clone(), Part::new(Kind::Saga, child))),
-                // An arrow means that one part causes another, and a read causes nothing.
-                WorkKind::Read { .. } => None,
-            }));
+            let targets = definition.steps().flat_map(|(_, work)| targets_of(work));
+            edges.extend(targets.map(|target| (saga.clone(), target)));
             parts.push(saga);
         }
 
@@ -137,11 +138,38 @@ impl Graph {
         }
 
         parts.extend(app.effects.keys().map(|name| Part::new(Kind::Effect, name)));
+        let reads = edges
+            .iter()
+            .map(|(_, to)| to)
+            .filter(|to| [Kind::ViewRead, Kind::AggregateRead].contains(&to.kind));
+        parts.extend(reads.cloned().collect_tree::<BTreeSet<_>>());
 
         // A manifest can name the events that the platform writes, such as `command_refused`. They have no part, so their
         // edges are removed.
         let known: BTreeSet<&Part> = parts.iter().collect_tree();
         edges.retain(|(from, to)| known.contains(from) && known.contains(to));
         Self { name: app.name.clone(), parts, edges, sagas: outline::of_sagas(app) }
+    }
+}
+
+/// The event `erased` of an aggregate, if a view or a saga reacts to it, and the aggregate does not declare it.
+fn erased_event<'a>(app: &'a App, aggregate: &Name) -> Option<&'a Name> {
+    let of_views = app.projections.values().flat_map(|view| view.on.keys());
+    let mut triggers = of_views.chain(app.sagas.values().flat_map(|saga| saga.correlate.keys()));
+
+    let (_, erased) = triggers.find(|(kind, event)| kind == aggregate && event.as_str() == ERASED)?;
+    (!app.aggregates[aggregate].events.contains_key(erased)).then_some(erased)
+}
+
+fn targets_of(work: &WorkKind) -> Vec<Part> {
+    match work {
+        WorkKind::Command { aggregate, command } => vec![Part::inside(aggregate, Kind::Command, command)],
+        WorkKind::ForRows { view, aggregate, command } => {
+            vec![Part::new(Kind::ViewRead, view), Part::inside(aggregate, Kind::Command, command)]
+        }
+        WorkKind::Effect { effect } => vec![Part::new(Kind::Effect, effect)],
+        WorkKind::Saga { saga } => vec![Part::new(Kind::Saga, saga)],
+        WorkKind::Read { source: ReadSource::View(view) } => vec![Part::new(Kind::ViewRead, view)],
+        WorkKind::Read { source: ReadSource::Aggregate(kind) } => vec![Part::new(Kind::AggregateRead, kind)],
     }
 }

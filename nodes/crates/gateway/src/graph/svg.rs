@@ -30,9 +30,14 @@ fn write_box(Placed { part, x, y, width, height }: &Placed) -> String {
     // The kind is in the top left corner. The name is beside it in a row, and below it in a box.
     let (class, name_x, name_y) = match part.kind {
         Kind::Command | Kind::Event => ("row", x + 66, y + 15),
-        Kind::Aggregate | Kind::View | Kind::Saga | Kind::Schedule | Kind::Webhook | Kind::Effect => {
-            ("box", x + 12, y + 32)
-        }
+        Kind::Aggregate
+        | Kind::View
+        | Kind::Saga
+        | Kind::Schedule
+        | Kind::Webhook
+        | Kind::Effect
+        | Kind::ViewRead
+        | Kind::AggregateRead => ("box", x + 12, y + 32),
     };
 
     let rect = format!(r#"<rect class="{class}" x="{x}" y="{y}" width="{width}" height="{height}"/>"#);

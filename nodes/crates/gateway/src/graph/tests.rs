@@ -1,7 +1,7 @@
 //! The diagrams of the example applications.
 
 use super::layout::Placed;
-use super::{Diagram, Graph, mermaid, svg};
+use super::{Diagram, Graph, Kind, Part, mermaid, svg};
 use cloudlysis_core::manifest::Overrides;
 use cloudlysis_process::application;
 use serde_json::json;
@@ -23,7 +23,7 @@ fn a_flowchart_has_every_part_and_every_message() {
 #[test]
 fn boxes_are_inside_the_picture_and_do_not_overlap() {
     let is_apart = |a: &Placed, b: &Placed| a.x + a.width <= b.x || a.y + a.height <= b.y;
-    for example in ["bank", BEACON, "booking", "shop"] {
+    for example in ["bank", BEACON, "booking", "claims", "shop"] {
         let diagram = Diagram::of(&graph(example));
         for (at, one) in diagram.boxes.iter().enumerate() {
             assert!(one.x + one.width < diagram.width && one.y + one.height < diagram.height, "{one:?}");
@@ -33,6 +33,14 @@ fn boxes_are_inside_the_picture_and_do_not_overlap() {
         }
         assert_eq!(svg::write(&diagram).matches("marker-end").count(), diagram.edges.len());
     }
+}
+
+#[test]
+fn a_diagram_has_reads_and_erasures() {
+    let graph = graph("claims");
+    let has_edge = |is_it: fn(&Part, &Part) -> bool| graph.edges.iter().any(|(from, to)| is_it(from, to));
+    assert!(has_edge(|from, to| from.name.as_str() == "erased" && to.kind == Kind::Saga));
+    assert!(has_edge(|_, to| to.kind == Kind::ViewRead) && has_edge(|_, to| to.kind == Kind::AggregateRead));
 }
 
 #[test]

@@ -100,6 +100,10 @@ impl Program for Limited {
     fn run(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Value, ProgramError> {
         self.run_within(LIMIT_MS.load(Ordering::Relaxed), inputs, gas)
     }
+
+    fn accepts_lost_body(&self, event: &Value) -> bool {
+        self.program.accepts_lost_body(event)
+    }
 }
 
 fn start_worker() -> Sender<Job> {

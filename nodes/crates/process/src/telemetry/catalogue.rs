@@ -172,6 +172,18 @@ pub const CATALOGUE: &[Metric] = &[
     ),
     metric("cloudlysis_jobs_queued", Kind::Gauge, &["effect"], "Jobs that wait for a worker."),
     metric(
+        "cloudlysis_jobs_waiting_for_rate",
+        Kind::Gauge,
+        &["effect"],
+        "Jobs that wait because of the rate in `limits`.",
+    ),
+    metric(
+        "cloudlysis_jobs_waiting_for_slot",
+        Kind::Gauge,
+        &["effect"],
+        "Jobs that wait because of `at_once`.",
+    ),
+    metric(
         "cloudlysis_journal_append_duration_seconds",
         Kind::Histogram,
         &["journal"],

@@ -2,6 +2,8 @@
 
 use super::partitions;
 use cloudlysis_core::CollectTree;
+use cloudlysis_core::effect::job::WaitingJobs;
+use cloudlysis_core::wire::id::Name;
 use metrics::{Label, gauge};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,9 +34,18 @@ pub(super) fn set_all<'v>(
     });
 }
 
-/// Records how many jobs of each effect wait for a worker.
-pub fn queued_jobs<'e>(lengths: impl Iterator<Item = (&'e str, u64)>) {
-    set_all("cloudlysis_jobs_queued", "effect", lengths.map(|(effect, length)| (effect, length as f64)));
+/// Records how many jobs of each effect wait.
+pub fn waiting_jobs(jobs: &[(&Name, WaitingJobs)]) {
+    let set = |metric, count: fn(&WaitingJobs) -> u64| {
+        set_all(
+            metric,
+            "effect",
+            jobs.iter().map(|(effect, waiting)| (effect.as_str(), count(waiting) as f64)),
+        );
+    };
+    set("cloudlysis_jobs_queued", |waiting| waiting.for_worker);
+    set("cloudlysis_jobs_waiting_for_slot", |waiting| waiting.for_slot);
+    set("cloudlysis_jobs_waiting_for_rate", |waiting| waiting.for_rate);
 }
 
 /// A gauge of one partition with the label `saga` and one more. It is set from any thread.

@@ -126,9 +126,12 @@ impl Cluster {
                 self.observations.extend(worker.map(|worker| Observation::ResultRefused(worker.effect)));
             }
             Ok(JobResponse::Ended { .. } | JobResponse::Duplicate)
-            | Err(JobRefusal::LeaseLost | JobRefusal::UnknownEffect(_) | JobRefusal::TooLarge { .. }) => {
-                drop(self.workers.busy.remove(&number))
-            }
+            | Err(
+                JobRefusal::LeaseLost
+                | JobRefusal::UnknownEffect(_)
+                | JobRefusal::TooLarge { .. }
+                | JobRefusal::ResultTooLarge,
+            ) => drop(self.workers.busy.remove(&number)),
         }
     }
 

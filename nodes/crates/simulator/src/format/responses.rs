@@ -5,6 +5,7 @@
 //!   charge: { succeeded: { charge: c-1 } } # the body of the response; the status is one that means success for the effect
 //!   ship: { failed: { reason: no_stock } } # the same for a refusal
 //!   refund: [{ status: 503 }, { status: 200, body: {} }]
+//!   screen: { status: 200, body_lost: true } # the body is too large, or is not text
 //! ```
 
 use super::{first_byte, names};
@@ -52,8 +53,18 @@ fn respond(node: &Node, def: &EffectDef, reader: &mut Reader<'_>) -> Option<Resp
     let failed = fields.optional("failed");
     let status = fields.optional("status");
     let body = fields.optional("body");
+    let body_lost = fields.optional("body_lost").filter(|node| reader.flag(node));
     fields.finish(reader);
 
+    if let Some(lost) = body_lost.filter(|_| status.is_none() || body.is_some() || def.worker().is_some()) {
+        let help = "for example `{ status: 200, body_lost: true }`".to_owned();
+        reader.error(
+            lost.span,
+            "`body_lost` is for a call, with `status` and without `body`".into(),
+            Some(help),
+        );
+        return None;
+    }
     if let (Some(body), None) = (body, status) {
         reader.error(body.span, "`body` requires `status`".into(), None);
         return None;
@@ -84,7 +95,14 @@ fn respond(node: &Node, def: &EffectDef, reader: &mut Reader<'_>) -> Option<Resp
             None,
         );
     }
-    Some(Responded::new(status, body))
+    Some(if body_lost.is_some() { with_lost_body(def, status) } else { Responded::new(status, body) })
+}
+
+/// A success keeps its `headers` if the effect has `response_headers`.
+fn with_lost_body(def: &EffectDef, status: u16) -> Responded {
+    let has_headers = !def.response_headers().is_empty() && def.meaning(status) == StatusClass::Succeeded;
+    let body = if has_headers { serde_json::json!({ "headers": {}, "body": null }) } else { Value::Null };
+    Responded { body_lost: true, ..Responded::new(status, body) }
 }
 
 /// Why the runner would refuse this as the result of a job.

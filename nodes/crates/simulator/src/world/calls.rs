@@ -12,6 +12,7 @@
 
 use super::{MS, World};
 use crate::format::responses::Responses;
+use cloudlysis_core::effect::job::JobStatus;
 use cloudlysis_core::effect::queries::{self, EffectFilter, ListedEffect, Stage};
 use cloudlysis_core::effect::{NotSent, Output, Phase, Responded};
 use cloudlysis_core::manifest::{App, BuiltinRequest, EffectRequest};
@@ -167,7 +168,10 @@ impl World {
         let page = queries::list(&self.cluster.runner.store.committed(), &open, b"", OPEN_MAX);
         page.is_ok_and(|page| {
             page.effects.iter().any(|ListedEffect { row, .. }| {
-                row.phase == Phase::Open && self.calls.is_awaited(&row.effect, row.attempts)
+                // A slot becomes free when another job ends, so time alone does not help.
+                let waits_for_time =
+                    row.phase == Phase::Open && row.job_status() != Some(JobStatus::WaitingForSlot);
+                waits_for_time && self.calls.is_awaited(&row.effect, row.attempts)
             })
         })
     }

@@ -149,6 +149,25 @@ fn events_are_read_under_their_former_names() {
 }
 
 #[test]
+fn a_new_event_with_a_former_name_must_match_the_schema() {
+    let mut log = EventLog::new(Style::Single);
+    let old_node = with_deposits(current_definition(), &mut log);
+    let renamed = ACCOUNT
+        .replace("type: deposited", "type: = command.payload.?kind.orValue('deposited')")
+        .replace("  deposited: { set:", "  paid_in: { renamed_from: deposited, set:")
+        .replace(
+            "commands:",
+            "schemas: { events: { paid_in: { properties: { cents: { maximum: 100 } } } } }\ncommands:",
+        );
+    let definitions = shop_with(&[("aggregates/account.yaml", &renamed)]).aggregates;
+    let mut harness = deployed(&old_node, Config { definitions, ..config() }, &mut log);
+
+    submit(&mut harness, &mut log, 4, account_command("deposit", "c-4", 101));
+    submit(&mut harness, &mut log, 5, account_command("deposit", "c-5", 100));
+    assert_eq!(state(&harness), json!({ "balance": 400 }));
+}
+
+#[test]
 pub(super) fn old_payloads_are_converted_before_they_are_applied() {
     let mut log = EventLog::new(Style::Single);
     let old_node = with_deposits(current_definition(), &mut log);

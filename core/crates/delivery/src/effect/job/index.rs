@@ -3,12 +3,14 @@
 //! | key | has an entry for |
 //! |---|---|
 //! | `due:`, time, key of the row | each open job |
-//! | `queue:`, effect, tenant, time, hash of the id | each job that waits for a worker |
+//! | `queue:`, effect, tenant, rank, hash of the id | each job that waits for a worker |
+//! | `wait:`, effect, tenant, hash of the key, rank, hash of the id | each job that waits for a slot |
+//! | `slot:`, effect, tenant, hash of the key, hash of the id | each job that has a slot |
 //!
-//! The keys are part of the stored format. They follow from the row's [`JobPlace`], and change in the same commit.
+//! The keys are part of the stored format. They follow from the row's [`JobPlace`] and its slot, and change in the same commit.
 
 use super::JobPlace;
-use crate::effect::ledger::Phase;
+use crate::effect::ledger::{LedgerRow, Phase};
 use crate::effect::open_effects::Entry;
 use crate::effect::registry::invariants;
 use crate::effect::{Effects, Output, keys};
@@ -23,16 +25,93 @@ use std::ops::ControlFlow;
 
 const DUE: &[u8] = b"due:";
 const QUEUE: &[u8] = b"queue:";
+const WAIT: &[u8] = b"wait:";
+const SLOT: &[u8] = b"slot:";
+
+/// What a job with a rank waits for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Line {
+    Slots,
+    Workers,
+}
+
+impl Line {
+    const ALL: [Self; 2] = [Self::Slots, Self::Workers];
+
+    const fn prefix(self) -> &'static [u8] {
+        match self {
+            Self::Slots => WAIT,
+            Self::Workers => QUEUE,
+        }
+    }
+
+    fn prefix_of(self, effect: &Name) -> Vec<u8> {
+        [self.prefix(), effect.as_str().as_bytes(), b":"].concat()
+    }
+}
+
+impl LedgerRow {
+    pub(super) fn line(&self) -> Option<Line> {
+        let lacks_slot = self.slot().is_some_and(|slot| !slot.is_held);
+        self.job?.rank.map(|_| if lacks_slot { Line::Slots } else { Line::Workers })
+    }
+}
+
+/// The jobs that share slots.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Group {
+    pub(super) effect: Name,
+    tenant: TenantId,
+    /// The hash of their key.
+    key: String,
+}
+
+impl Group {
+    pub(super) fn of(tenant: &TenantId, row: &LedgerRow) -> Option<Self> {
+        let key = row.slot()?.key.clone();
+        Some(Self { effect: row.effect.clone(), tenant: tenant.clone(), key })
+    }
+
+    /// The next group with a waiting job, or the first one.
+    pub(super) fn waiting_after(txn: &dyn ReadTxn, last: Option<&Self>) -> Result<Option<Self>, Halt> {
+        let from = last.map_or_else(|| WAIT.to_vec(), |last| behind(last.prefix(WAIT)));
+        Ok(queued(txn, WAIT, &from, 1)?.pop().and_then(|entry| Self::of(&entry.tenant, &entry.row)))
+    }
+
+    pub(super) fn first_waiting(&self, txn: &dyn ReadTxn, count: usize) -> Result<Vec<Entry>, Halt> {
+        let prefix = self.prefix(WAIT);
+        queued(txn, &prefix, &prefix, count)
+    }
+
+    pub(super) fn first_holder(&self, txn: &dyn ReadTxn) -> Result<Option<Entry>, Halt> {
+        let prefix = self.prefix(SLOT);
+        Ok(queued(txn, &prefix, &prefix, 1)?.pop())
+    }
+
+    fn prefix(&self, kind: &[u8]) -> Vec<u8> {
+        let Self { effect, tenant, key } = self;
+        [kind, format!("{effect}:{}:{key}:", tenant.token()).as_bytes()].concat()
+    }
+}
+
+/// The number of jobs of a group that have a slot, up to `max`.
+pub(super) fn count_slots(txn: &dyn ReadTxn, group: &Group, max: u64) -> Result<u64, Halt> {
+    Ok(count_prefix(txn, Table::Job, &group.prefix(SLOT), max)?.min(max))
+}
+
+/// Whether any job has a slot, or waits for one.
+///
+/// # Errors
+/// When the table cannot be read.
+pub fn has_slots(txn: &dyn ReadTxn) -> Result<bool, Halt> {
+    Ok(Table::Job.has_any(txn, SLOT)? || Table::Job.has_any(txn, WAIT)?)
+}
 
 /// Gets the time at which a job is due, and the key of its row.
 type Visit<'a> = dyn FnMut(Wall, &[u8]) -> Result<ControlFlow<()>, Halt> + 'a;
 
-fn queues_of(effect: &Name) -> Vec<u8> {
-    [QUEUE, effect.as_str().as_bytes(), b":"].concat()
-}
-
 fn queue_of(effect: &Name, tenant: &TenantId) -> Vec<u8> {
-    [&queues_of(effect), tenant.token().as_bytes(), b":"].concat()
+    [&Line::Workers.prefix_of(effect), tenant.token().as_bytes(), b":"].concat()
 }
 
 /// The first key behind all keys with a prefix that ends with a colon.
@@ -42,15 +121,32 @@ fn behind(mut prefix: Vec<u8>) -> Vec<u8> {
     prefix
 }
 
+impl Entry {
+    /// A hash, because the longest ids would make a key too long.
+    fn id_in_key(&self) -> Vec<u8> {
+        derive_hex(&[self.command_id.as_str()]).into_bytes()
+    }
+
+    /// The key of its slot, if it has one.
+    pub(in crate::effect) fn slot_key(&self) -> Option<Vec<u8>> {
+        self.row.slot().filter(|slot| slot.is_held)?;
+        Some([Group::of(&self.tenant, &self.row)?.prefix(SLOT), self.id_in_key()].concat())
+    }
+}
+
 fn keys_of(entry: &Entry) -> Vec<Vec<u8>> {
-    let Some(JobPlace { due, queued_at }) = entry.row.job else { return Vec::new() };
+    let Some(JobPlace { due, rank }) = entry.row.job else { return Vec::new() };
+    let group = Group::of(&entry.tenant, &entry.row);
+    let has_slot = entry.row.slot().is_some_and(|slot| slot.is_held);
 
     let mut keys = vec![[DUE, &keys::position(due.as_ms()), &entry.key].concat()];
-    if let Some(queued_at) = queued_at {
-        let queue = queue_of(&entry.row.effect, &entry.tenant);
-        // A hash, because the longest ids would make the key too long.
-        let id = derive_hex(&[entry.command_id.as_str()]);
-        keys.push([&queue[..], &keys::position(queued_at.as_ms()), id.as_bytes()].concat());
+    keys.extend(entry.slot_key());
+    if let Some(rank) = rank {
+        let line = match group.filter(|_| !has_slot) {
+            Some(group) => group.prefix(WAIT),
+            None => queue_of(&entry.row.effect, &entry.tenant),
+        };
+        keys.push([&line[..], &rank.in_key(), &entry.id_in_key()].concat());
     }
     keys
 }
@@ -98,31 +194,42 @@ fn queued(txn: &dyn ReadTxn, prefix: &[u8], from: &[u8], count: usize) -> Result
     Table::Job.rows(txn, prefix).starting_at(from).take(count).map(|row| read(txn, &row?.1)).collect()
 }
 
-/// The number of queued jobs of each effect.
-pub(super) fn queue_lengths(txn: &dyn ReadTxn) -> Result<BTreeMap<Name, u64>, Halt> {
+/// The effects that have waiting jobs, each with what these wait for.
+fn lines(txn: &dyn ReadTxn) -> Result<Vec<(Name, Line)>, Halt> {
+    let mut lines = Vec::new();
+    for line in Line::ALL {
+        let mut from = line.prefix().to_vec();
+        while let Some(entry) = queued(txn, line.prefix(), &from, 1)?.pop() {
+            from = behind(line.prefix_of(&entry.row.effect));
+            lines.push((entry.row.effect, line));
+        }
+    }
+    Ok(lines)
+}
+
+/// The number of waiting jobs of each effect.
+pub(super) fn lengths(txn: &dyn ReadTxn) -> Result<BTreeMap<(Name, Line), u64>, Halt> {
     let mut lengths = BTreeMap::new();
-    let mut from = QUEUE.to_vec();
-    while let Some(entry) = queued(txn, QUEUE, &from, 1)?.pop() {
-        let queues = queues_of(&entry.row.effect);
-        lengths.insert(entry.row.effect, count_prefix(txn, Table::Job, &queues, u64::MAX)?);
-        from = behind(queues);
+    for (effect, line) in lines(txn)? {
+        let length = count_prefix(txn, Table::Job, &line.prefix_of(&effect), u64::MAX)?;
+        lengths.insert((effect, line), length);
     }
     Ok(lengths)
 }
 
-/// The oldest queued job of a tenant.
+/// The first queued job of a tenant.
 pub(super) fn first_of(txn: &dyn ReadTxn, effect: &Name, tenant: &TenantId) -> Result<Option<Entry>, Halt> {
     let queue = queue_of(effect, tenant);
     Ok(queued(txn, &queue, &queue, 1)?.pop())
 }
 
-/// The oldest queued job of the tenant that follows `last`. The first tenant follows the last one.
+/// The first queued job of the tenant that follows `last`. The first tenant follows the last one.
 pub(super) fn first_after(
     txn: &dyn ReadTxn,
     effect: &Name,
     last: Option<&TenantId>,
 ) -> Result<Option<Entry>, Halt> {
-    let queues = queues_of(effect);
+    let queues = Line::Workers.prefix_of(effect);
     if let Some(last) = last
         && let Some(entry) = queued(txn, &queues, &behind(queue_of(effect, last)), 1)?.pop()
     {
@@ -131,21 +238,15 @@ pub(super) fn first_after(
     Ok(queued(txn, &queues, &queues, 1)?.pop())
 }
 
-/// At most `count` queued jobs of the first effect that is wanted; `None` if no such effect has any.
-pub(super) fn queued_where(
+/// At most `count` waiting jobs of the first effect that is wanted; `None` if no such effect has any.
+pub(super) fn waiting_where(
     txn: &dyn ReadTxn,
     is_wanted: impl Fn(&Name) -> bool,
     count: usize,
 ) -> Result<Option<Vec<Entry>>, Halt> {
-    let mut from = QUEUE.to_vec();
-    while let Some(entry) = queued(txn, QUEUE, &from, 1)?.pop() {
-        let queues = queues_of(&entry.row.effect);
-        if is_wanted(&entry.row.effect) {
-            return queued(txn, &queues, &queues, count).map(Some);
-        }
-        from = behind(queues);
-    }
-    Ok(None)
+    let wanted = lines(txn)?.into_iter().find(|(effect, _)| is_wanted(effect));
+    let Some(prefix) = wanted.map(|(effect, line)| line.prefix_of(&effect)) else { return Ok(None) };
+    queued(txn, &prefix, &prefix, count).map(Some)
 }
 
 /// An entry of the index belongs to an open job, and that job has all its entries.
@@ -173,7 +274,7 @@ pub fn check_entry(txn: &dyn ReadTxn, key: &[u8], row_key: &[u8]) -> Result<(), 
         );
     }
 
-    if row.job.is_some_and(|place| place.queued_at.is_some()) {
+    if row.line().is_some() {
         invariant!(
             row.phase == Phase::Open,
             invariants::EFF_3,
@@ -205,8 +306,8 @@ impl Effects {
         }
         entry.write(cx);
         self.jobs.open += 1;
-        if place.queued_at.is_some() {
-            *self.jobs.queue_lengths.entry(entry.row.effect.clone()).or_default() += 1;
+        if let Some(line) = entry.row.line() {
+            *self.jobs.lengths.entry((entry.row.effect.clone(), line)).or_default() += 1;
         }
         self.jobs.expect(now, place.due);
     }
@@ -217,12 +318,11 @@ impl Effects {
             cx.delete(Table::Job, &key);
         }
 
-        let Some(place) = entry.row.job.take() else { return };
-        self.jobs.open -= 1;
-        if let Some(length) =
-            self.jobs.queue_lengths.get_mut(&entry.row.effect).filter(|_| place.queued_at.is_some())
-        {
-            *length -= 1;
+        if let Some(line) = entry.row.line() {
+            self.jobs.lengths.entry((entry.row.effect.clone(), line)).and_modify(|length| *length -= 1);
+        }
+        if entry.row.job.take().is_some() {
+            self.jobs.open -= 1;
         }
     }
 }

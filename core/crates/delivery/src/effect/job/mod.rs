@@ -1,22 +1,25 @@
 //! Jobs: effects that workers take, instead of calls that the runner makes.
 //!
 //! ```text
-//! command ─► queued ── take ─► leased ── complete, or fail for good ─► Settled
-//!              ▲                 │ ▲ heartbeat
-//!              └─── backoff ◄────┤ fail, no heartbeat, or timeout
-//!                                └─ no attempts or no time left, or at most once ─► NeedsAttention
+//! command ─► waits for a slot ─► queued ── take ─► leased ── complete, or fail for good ─► Settled
+//!                                  ▲                 │ ▲ heartbeat
+//!                                  └─── backoff ◄────┤ fail, no heartbeat, or timeout
+//!                                                    └─ no attempts or no time left, or at most once ─► NeedsAttention
 //!
-//! cancel: queued, backoff ─► Settled as failed     leased ─► its heartbeats say so, and it is not retried
+//! cancel: leased ─► its heartbeats say so, and it is not retried     otherwise ─► Settled as failed
 //! ```
 //!
 //! A job has a ledger row like every effect, and a lease is one attempt. An attempt that ends without a result may have
 //! done some work, so it counts as ambiguous.
 //!
+//! Only a job whose effect has `at_once` waits for a slot (`slots`). With a rate, a take can find no job although some are
+//! queued (`rates`). Jobs wait in the order of their [`Rank`].
+//!
 //! Leases are durable, and their times are those of the wall clock. So a job continues when its runner is restarted or
 //! replaced. No heartbeat arrives in that time; therefore each lease gets one more period when the runner resumes, also
 //! after a slow commit.
 //!
-//! Durable: `job` (see `index`). Derived on recovery: the numbers of open and of queued jobs. Lost on purpose: whose turn
+//! Durable: `job` (see `index`). Derived on recovery: the numbers of open and of waiting jobs. Lost on purpose: whose turn
 //! it is among the tenants. No job is in memory, so jobs without workers delay nothing else.
 //!
 //! - INV-EFF-18: only the current lease can extend or end a job.
@@ -25,13 +28,18 @@
 //! Limit: one tick handles [`RESULTS_MAX`] jobs that are due.
 
 mod index;
+mod rank;
+mod rates;
 mod requests;
+mod slots;
 mod status;
 
 pub(super) use index::scan_open;
-pub use index::{check_entry, is_due_key};
+pub use index::{check_entry, has_slots, is_due_key};
+pub use rank::Rank;
 pub use requests::{JobRefusal, JobRequest, JobResponse, PROGRESS_BYTES_MAX, Report, TakenJob};
-pub use status::JobStatus;
+pub use slots::{Slot, slot_holder};
+pub use status::{JobStatus, WaitingJobs};
 
 use super::attempt::{OUT_OF_ATTEMPTS, OUT_OF_TIME};
 use super::ledger::Phase;
@@ -40,14 +48,20 @@ use super::registry::{faults, marks};
 use super::{Effects, Output, RESULTS_MAX, keys};
 use cloudlysis_machine::backoff::full_jitter_ms;
 use cloudlysis_machine::cx::Cx;
+use cloudlysis_machine::faults::InjectedFaults;
 use cloudlysis_machine::halt::Halt;
 use cloudlysis_machine::store::ReadTxn;
 use cloudlysis_machine::time::{Mono, Now, Wall};
 use cloudlysis_machine::wire::envelope::EffectOutcome;
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
-use cloudlysis_manifest::manifest::{Delivery, EffectDef, WorkerOptions};
+use cloudlysis_manifest::manifest::{Delivery, EffectDef, Worker};
+use cloudlysis_manifest::program::Gas;
+use index::Line;
+use rank::Arrivals;
+use rates::Rates;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use slots::PendingGroups;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
@@ -60,14 +74,17 @@ const OUTAGE_MS_MIN: u64 = 1_000;
 /// Reason for manual action: the time limit ended in the queue.
 const NOT_TAKEN: &str = "its time limit is over: no worker took it";
 
+/// The same for a job that has waited for a slot.
+const NO_SLOT: &str = "its time limit is over: other jobs of its key had all slots";
+
 /// Where an open job is in the index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct JobPlace {
     /// When its lease, its backoff or its time limit ends.
     pub due: Wall,
-    /// Since when it waits for a worker.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub queued_at: Option<Wall>,
+    /// Set while it waits for a slot or for a worker. Earlier releases have stored a time here, which is a lower number.
+    #[serde(rename = "queued_at", default, skip_serializing_if = "Option::is_none")]
+    pub rank: Option<Rank>,
 }
 
 /// The right of one worker to do a job.
@@ -112,8 +129,11 @@ pub enum JobsQueued {
 pub(super) struct Jobs {
     /// Derived: the number of jobs in the index.
     open: u64,
-    /// Derived: the number of jobs that wait for a worker, by effect.
-    queue_lengths: BTreeMap<Name, u64>,
+    /// Derived: the number of jobs that wait, by effect.
+    lengths: BTreeMap<(Name, Line), u64>,
+    arrivals: Arrivals,
+    pending_groups: PendingGroups,
+    pub(super) rates: Rates,
     /// No job is due before this time.
     wake_at: Option<Mono>,
     /// The end of the last time in which heartbeats could not arrive. `None` until the next tick has read the clock.
@@ -126,7 +146,7 @@ pub(super) struct Jobs {
 }
 
 impl Jobs {
-    pub(super) fn recover(txn: &dyn ReadTxn) -> Result<Self, Halt> {
+    pub(super) fn recover(faults: InjectedFaults, txn: &dyn ReadTxn) -> Result<Self, Halt> {
         let mut open = 0;
         scan_open(txn, &mut |_, _| {
             open += 1;
@@ -135,7 +155,10 @@ impl Jobs {
 
         let mut jobs = Self {
             open,
-            queue_lengths: index::queue_lengths(txn)?,
+            lengths: index::lengths(txn)?,
+            arrivals: Arrivals::recover(txn)?,
+            pending_groups: PendingGroups::recover(faults, txn)?,
+            rates: Rates::default(),
             wake_at: None,
             resumed_at: Some(Wall::from_ms(0)),
             may_have_orphans: open > 0,
@@ -164,8 +187,12 @@ impl Jobs {
         self.open
     }
 
-    pub(super) const fn deadline(&self) -> Option<Mono> {
-        if self.may_have_orphans { Some(Mono::ZERO) } else { self.wake_at }
+    pub(super) fn deadline(&self) -> Option<Mono> {
+        if self.may_have_orphans || !self.pending_groups.is_empty() { Some(Mono::ZERO) } else { self.wake_at }
+    }
+
+    fn length(&self, effect: &Name, line: Line) -> u64 {
+        self.lengths.get(&(effect.clone(), line)).copied().unwrap_or(0)
     }
 
     fn expect(&mut self, now: Now, due: Wall) {
@@ -204,30 +231,66 @@ impl Effects {
         std::mem::take(&mut self.jobs.queued)
     }
 
-    /// For each effect with `worker`, how many jobs wait for one.
-    pub fn queue_lengths(&self) -> impl Iterator<Item = (&Name, u64)> {
-        let jobs = self.config.definitions.values().filter(|definition| definition.worker().is_some());
-        jobs.map(|job| (&job.name, self.jobs.queue_lengths.get(&job.name).copied().unwrap_or(0)))
+    /// The current section `worker` of an effect.
+    fn worker_of(&self, effect: &Name) -> Option<&Worker> {
+        self.config.definitions.get(effect)?.worker()
     }
 
-    /// The definition of an effect whose calls are jobs.
-    pub(super) fn job_definition(&self, effect: &Name) -> Option<(&EffectDef, WorkerOptions)> {
-        let definition = self.config.definitions.get(effect)?;
-        Some((definition, definition.worker()?))
-    }
-
-    /// Adds a job to the end of its queue. It is due when its time limit ends.
+    /// Adds a job to the end of its queue, or lets it wait for a slot. It is due when its time limit ends.
     pub(super) fn queue_job<I>(&mut self, now: Now, mut entry: Entry, cx: &mut Cx<'_, I, Output>) {
         let Some(definition) = self.definition_of(&entry.row).cloned() else { return };
         entry.row.set_definition(&definition);
         let due = after(now.wall, entry.row.remaining_ms(now.wall, definition.retry));
 
+        self.remove_job(&mut entry, cx);
         entry.row.phase = Phase::Open;
         if entry.is_cancelled() {
-            return self.place_job(now, &mut entry, JobPlace { due: now.wall, queued_at: None }, cx);
+            return self.place_job(now, &mut entry, JobPlace { due: now.wall, rank: None }, cx);
         }
-        self.place_job(now, &mut entry, JobPlace { due, queued_at: Some(now.wall) }, cx);
-        self.jobs.queued.insert(JobsQueued::In { effect: entry.row.effect, tenant: entry.tenant });
+
+        if let Err(reason) = self.compute_order(&mut entry, &definition) {
+            cx.mark(marks::EFFECT_NEEDS_ATTENTION);
+            self.release_slot(&mut entry);
+            return self.park(entry, &reason, cx);
+        }
+        self.join_line(now, entry, due, cx);
+    }
+
+    /// Gives a job its head start, and the key of its slot if it needs one. The error is the reason for parking it.
+    ///
+    /// The expressions are those of its own definition, for which the payload was written. The limit is the current one.
+    fn compute_order(&self, entry: &mut Entry, definition: &EffectDef) -> Result<(), String> {
+        let Some(worker) = definition.worker() else { return Ok(()) };
+        let is_limited = self.worker_of(&entry.row.effect).is_some_and(|current| current.at_once.is_some());
+        let command = if worker.reads_command() { entry.command() } else { json!(null) };
+        let Some(call) = &mut entry.row.call else { return Ok(()) };
+
+        let mut gas = Gas::new(self.config.gas_max);
+        let hides_values = definition.hides_values;
+        call.head_start_ms = worker.head_start_ms(&command, &mut gas).map_err(|error| {
+            format!("its head start cannot be computed: {}", error.describe(hides_values))
+        })?;
+
+        if is_limited && call.slot.is_none() {
+            let key = worker
+                .key(&command, &mut gas)
+                .map_err(|error| format!("its key cannot be computed: {}", error.describe(hides_values)))?;
+            call.slot = Some(Box::new(Slot::wanted_for(&key)));
+        }
+        Ok(())
+    }
+
+    /// Places a job that is in no index behind those that wait for the same thing, less its head start.
+    fn join_line<I>(&mut self, now: Now, mut entry: Entry, due: Wall, cx: &mut Cx<'_, I, Output>) {
+        let head_start_ms = entry.row.call.as_ref().map_or(0, |call| call.head_start_ms);
+        let rank = self.jobs.arrivals.next(now.wall, self.jobs.open > 0, cx).ahead_by(head_start_ms);
+        self.place_job(now, &mut entry, JobPlace { due, rank: Some(rank) }, cx);
+
+        if entry.row.line() == Some(Line::Slots) {
+            self.jobs.pending_groups.add(&entry);
+        } else {
+            self.jobs.queued.insert(JobsQueued::In { effect: entry.row.effect, tenant: entry.tenant });
+        }
     }
 
     /// Cancels the open jobs among these effects. A job without a lease ends with the next tick.
@@ -262,13 +325,20 @@ impl Effects {
 
             // Injected fault: a cancelled job stays in its queue.
             let stays = entry.row.phase != Phase::Open || self.config.faults.has(faults::JOB_IGNORE_CANCEL);
-            let place = if stays { place } else { JobPlace { due: now.wall, queued_at: None } };
+            let place = if stays { place } else { JobPlace { due: now.wall, rank: None } };
             self.place_job(now, &mut entry, place, cx);
         }
         Ok(())
     }
 
     pub(super) fn tick_jobs<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
+        for effect in self.jobs.rates.open_due(now.mono) {
+            // The workers of any tenant may have been refused.
+            if self.jobs.length(&effect, Line::Workers) > 0 {
+                self.jobs.queued.insert(JobsQueued::Anywhere);
+            }
+        }
+
         if self.calls_paused || self.jobs.deadline().is_none_or(|at| now.mono < at) {
             return Ok(());
         }
@@ -282,6 +352,9 @@ impl Effects {
             return self.reopen_orphans(now, cx);
         }
 
+        // This changes no job that is due, and no time at which one is due.
+        self.give_out_slots(now, cx)?;
+
         let room = RESULTS_MAX.saturating_sub(self.results.len());
         let (due, next) = index::due(cx.txn(), now.wall, room)?;
         self.jobs.wake_at = None;
@@ -294,11 +367,11 @@ impl Effects {
         Ok(())
     }
 
-    /// Moves queued jobs whose effect has no `worker` any more to the other open effects.
+    /// Moves waiting jobs whose effect has no `worker` any more to the other open effects.
     fn reopen_orphans<I>(&mut self, now: Now, cx: &mut Cx<'_, I, Output>) -> Result<(), Halt> {
-        let is_orphan = |effect: &Name| self.job_definition(effect).is_none();
+        let is_orphan = |effect: &Name| self.worker_of(effect).is_none();
         let orphans =
-            index::queued_where(cx.txn(), is_orphan, RESULTS_MAX.saturating_sub(self.results.len()))?;
+            index::waiting_where(cx.txn(), is_orphan, RESULTS_MAX.saturating_sub(self.results.len()))?;
         self.jobs.may_have_orphans = orphans.is_some();
 
         for entry in orphans.into_iter().flatten() {
@@ -325,8 +398,12 @@ impl Effects {
         let is_out_of_time =
             definition.is_some_and(|definition| entry.row.remaining_ms(now.wall, definition.retry) == 0);
         if is_out_of_time {
-            let is_queued = entry.row.job.is_some_and(|place| place.queued_at.is_some());
-            return self.end_out_of_time(now, entry, if is_queued { NOT_TAKEN } else { OUT_OF_TIME }, cx);
+            let reason = match entry.row.line() {
+                Some(Line::Slots) => NO_SLOT,
+                Some(Line::Workers) => NOT_TAKEN,
+                None => OUT_OF_TIME,
+            };
+            return self.end_out_of_time(now, entry, reason, cx);
         }
         self.reopen_job(now, entry, cx);
     }
@@ -336,7 +413,7 @@ impl Effects {
 
         let due = lease.due_after(self.jobs.resumed_at.unwrap_or(now.wall));
         if now.wall < due {
-            return self.place_job(now, &mut entry, JobPlace { due, queued_at: None }, cx);
+            return self.place_job(now, &mut entry, JobPlace { due, rank: None }, cx);
         }
 
         let why = if lease.ends_at() <= now.wall {
@@ -375,7 +452,7 @@ impl Effects {
         if backoff_ms >= entry.row.remaining_ms(now.wall, retry) {
             return self.end_out_of_time(now, entry, OUT_OF_TIME, cx);
         }
-        self.place_job(now, &mut entry, JobPlace { due: after(now.wall, backoff_ms), queued_at: None }, cx);
+        self.place_job(now, &mut entry, JobPlace { due: after(now.wall, backoff_ms), rank: None }, cx);
     }
 
     /// INV-EFF-9: the saga learns whether a worker may have done some of the work.

@@ -1,6 +1,6 @@
 //! The requests of workers: take a job, send a heartbeat, complete the job, or fail it.
 //!
-//! A refusal changes nothing. A worker can repeat a report whose response was lost. If the response to a take is lost, the
+//! A refusal changes nothing, except that a result that is too large fails its job. A worker can repeat a report whose response was lost. If the response to a take is lost, the
 //! lease ends like that of a worker that has died.
 
 use super::{JobPlace, JobsQueued, Lease, index};
@@ -54,6 +54,8 @@ pub enum Report {
     Complete {
         result: Value,
     },
+    /// The work is done, but its result has more than [`PAYLOAD_BYTES_MAX`] bytes.
+    ResultTooLarge,
     Fail {
         error: String,
         details: Value,
@@ -101,6 +103,10 @@ pub enum JobRefusal {
     LeaseLost,
     #[error("`{field}` has {bytes} bytes, but at most {bytes_max} are allowed")]
     TooLarge { field: &'static str, bytes: usize, bytes_max: usize },
+    #[error(
+        "the job has failed, because its result has more than {PAYLOAD_BYTES_MAX} bytes: store it elsewhere"
+    )]
+    ResultTooLarge,
     #[error("{detail}")]
     Invalid { field: &'static str, detail: String },
 }
@@ -111,8 +117,15 @@ impl Report {
         match self {
             Self::Heartbeat { .. } => None,
             Self::Complete { .. } => Some(EffectOutcome::Succeeded),
-            Self::Fail { .. } => Some(EffectOutcome::Failed),
+            Self::ResultTooLarge | Self::Fail { .. } => Some(EffectOutcome::Failed),
         }
+    }
+
+    /// The same report, unless its result is too large.
+    fn within_limit(self) -> Self {
+        let is_too_large =
+            matches!(&self, Self::Complete { result } if size_above(result, PAYLOAD_BYTES_MAX).is_some());
+        if is_too_large { Self::ResultTooLarge } else { self }
     }
 
     fn check_size(&self) -> Result<(), JobRefusal> {
@@ -121,6 +134,7 @@ impl Report {
                 progress.iter().try_for_each(|progress| check_size("progress", progress, PROGRESS_BYTES_MAX))
             }
             Self::Complete { result } => check_size("result", result, PAYLOAD_BYTES_MAX),
+            Self::ResultTooLarge => Ok(()),
             Self::Fail { error, details, .. } => {
                 check_size("error", &json!(error), ERROR_BYTES_MAX)?;
                 check_size("details", details, ERROR_BYTES_MAX)
@@ -160,14 +174,16 @@ impl Effects {
 
         match request {
             JobRequest::Take { effect, tenant, lease, worker } => {
-                let Some((_, options)) = self.job_definition(&effect) else {
+                let Some(options) = self.worker_of(&effect).map(|worker| worker.options) else {
                     return Ok(Err(JobRefusal::UnknownEffect(effect)));
                 };
                 let next = match &tenant {
                     Some(tenant) => index::first_of(cx.txn(), &effect, tenant)?,
                     None => index::first_after(cx.txn(), &effect, self.jobs.last_tenants.get(&effect))?,
                 };
-                let Some(entry) = next else { return Ok(Ok(JobResponse::NoJob)) };
+                let Some(entry) = next.filter(|_| self.has_permit(now.mono, &effect)) else {
+                    return Ok(Ok(JobResponse::NoJob));
+                };
                 if tenant.is_none() {
                     self.jobs.last_tenants.insert(effect, entry.tenant.clone());
                 }
@@ -183,7 +199,7 @@ impl Effects {
                 let Some(entry) = entry.filter(|entry| entry.row.effect == effect) else {
                     return Ok(Err(JobRefusal::LeaseLost));
                 };
-                Ok(self.on_report(now, entry, &lease, report, cx))
+                Ok(self.on_report(now, entry, &lease, report.within_limit(), cx))
             }
         }
     }
@@ -205,12 +221,13 @@ impl Effects {
         let Some(call) = entry.row.call.clone() else { return JobResponse::NoJob };
 
         let options = WorkerOptions { heartbeat_ms: lease.heartbeat_ms, timeout_ms: lease.timeout_ms };
-        let place = JobPlace { due: lease.due_after(now.wall), queued_at: None };
+        let place = JobPlace { due: lease.due_after(now.wall), rank: None };
         entry.row.attempts += 1;
         entry.row.called_at.get_or_insert(now.wall);
         entry.row.phase = Phase::Started { incarnation: self.attempts.last().incarnation };
         entry.row.lease = Some(Box::new(lease));
         self.place_job(now, &mut entry, place, cx);
+        self.jobs.rates.take(now.mono, &entry.row.effect);
 
         JobResponse::Taken(Box::new(TakenJob {
             idempotency_key: self.idempotency_key(&entry.tenant, &entry.command_id, entry.row.attempts),
@@ -238,7 +255,8 @@ impl Effects {
         let mut lease = match lease {
             Some(lease) if entry.row.current_lease().is_some() => lease,
             Some(lease) if lease.reported.is_some() && lease.reported == report.outcome() => {
-                return Ok(JobResponse::Duplicate);
+                let is_refused = report == Report::ResultTooLarge;
+                return if is_refused { Err(JobRefusal::ResultTooLarge) } else { Ok(JobResponse::Duplicate) };
             }
             Some(_) | None => {
                 cx.mark(marks::JOB_REPORT_REFUSED);
@@ -258,13 +276,17 @@ impl Effects {
                 if let Some(call) = entry.row.call.as_mut().filter(|_| progress.is_some()) {
                     call.progress = progress;
                 }
-                self.place_job(now, &mut entry, JobPlace { due, queued_at: None }, cx);
+                self.place_job(now, &mut entry, JobPlace { due, rank: None }, cx);
                 return Ok(JobResponse::Extended { is_cancelled: entry.is_cancelled() });
             }
             Report::Complete { result } => {
                 entry.row.record_last(Some(now.wall), None);
                 let ended = self.settle(now, entry, EffectOutcome::Succeeded, result, cx);
                 self.results.push(ended);
+            }
+            Report::ResultTooLarge => {
+                self.fail_for_size(now, entry, cx);
+                return Err(JobRefusal::ResultTooLarge);
             }
             Report::Fail { error, details, retry } => {
                 entry.row.record_last(Some(now.wall), Some(format!("the worker failed: {error}")));
@@ -280,6 +302,19 @@ impl Effects {
             }
         }
         Ok(JobResponse::Ended { took_ms })
+    }
+
+    /// Another attempt would cost the same, and give the same result. The work was done, so the failure is in doubt.
+    fn fail_for_size<I>(&mut self, now: Now, mut entry: Entry, cx: &mut Cx<'_, I, Output>) {
+        entry
+            .row
+            .record_last(Some(now.wall), Some(format!("its result has more than {PAYLOAD_BYTES_MAX} bytes")));
+        entry.row.ambiguous += 1;
+        entry.row.in_doubt = true;
+
+        let payload = json!({ "error": "result_too_large", "details": { "bytes_max": PAYLOAD_BYTES_MAX } });
+        let ended = self.settle(now, entry, EffectOutcome::Failed, payload, cx);
+        self.results.push(ended);
     }
 
     /// A result that does not match its schema would block the saga, and could not be corrected.

@@ -17,7 +17,10 @@ fn harness_without_failures() -> Harness<TestRunner> {
 }
 
 fn asks_to_wait(call: &Output, status: u16, ms: u64) -> Input {
-    returned(call, Outcome::Done(Responded { status, body: Value::Null, retry_after_ms: Some(ms) }))
+    returned(
+        call,
+        Outcome::Done(Responded { retry_after_ms: Some(ms), ..Responded::new(status, Value::Null) }),
+    )
 }
 
 #[test]

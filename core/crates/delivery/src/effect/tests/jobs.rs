@@ -25,8 +25,8 @@ retry: { attempts_max: 5, backoff_ms: 100, backoff_ms_max: 100, total_ms_max: 12
 schemas: { response: { type: object, required: [pages] } }
 ";
 
-type Runner = Harness<TestRunner>;
-type Response = Result<JobResponse, JobRefusal>;
+pub(super) type Runner = Harness<TestRunner>;
+pub(super) type Response = Result<JobResponse, JobRefusal>;
 
 fn with_jobs(ids: &[&str]) -> Runner {
     let mut runner = harness();
@@ -37,12 +37,12 @@ fn with_jobs(ids: &[&str]) -> Runner {
     runner
 }
 
-fn ask(runner: &mut Runner, request: JobRequest) -> Response {
+pub(super) fn ask(runner: &mut Runner, request: JobRequest) -> Response {
     runner.turn([Input::Job(Box::new(request))]);
     runner.machine().2.clone().expect("an answer")
 }
 
-fn take_of(runner: &mut Runner, tenant: Option<TenantId>, lease: &str) -> Option<TakenJob> {
+pub(super) fn take_of(runner: &mut Runner, tenant: Option<TenantId>, lease: &str) -> Option<TakenJob> {
     let request = JobRequest::Take {
         effect: "render".parse().expect("valid"),
         tenant,
@@ -53,11 +53,11 @@ fn take_of(runner: &mut Runner, tenant: Option<TenantId>, lease: &str) -> Option
     Some(*job)
 }
 
-fn take(runner: &mut Runner, lease: &str) -> Option<TakenJob> {
+pub(super) fn take(runner: &mut Runner, lease: &str) -> Option<TakenJob> {
     take_of(runner, None, lease)
 }
 
-fn report(runner: &mut Runner, id: &str, lease: &str, report: Report) -> Response {
+pub(super) fn report(runner: &mut Runner, id: &str, lease: &str, report: Report) -> Response {
     let (effect, id) = ("render".parse().expect("valid"), id.parse().expect("valid"));
     ask(runner, JobRequest::Report { effect, tenant: tenant(), id, lease: lease.into(), report })
 }
@@ -66,15 +66,15 @@ const fn heartbeat(progress: Option<Value>) -> Report {
     Report::Heartbeat { progress }
 }
 
-fn complete() -> Report {
+pub(super) fn complete() -> Report {
     Report::Complete { result: json!({ "pages": 3 }) }
 }
 
-fn fail(retry: bool) -> Report {
+pub(super) fn fail(retry: bool) -> Report {
     Report::Fail { error: "no font".into(), details: json!(7), retry }
 }
 
-fn cancel(runner: &mut Runner, ids: &[&str]) {
+pub(super) fn cancel(runner: &mut Runner, ids: &[&str]) {
     runner.turn([Input::Cancel(ids.iter().map(|id| id.parse().expect("valid")).collect())]);
     runner.run_due_timers();
 }
@@ -360,7 +360,7 @@ proptest! {
             }
 
             let is_queued = |id: &&&str| ledger_row(&runner, id).and_then(|row| row.job_status()) == Some(JobStatus::Queued);
-            let lengths = Vec::from_iter(runner.machine().0.queue_lengths().map(|(_, length)| length));
+            let lengths = Vec::from_iter(runner.machine().0.waiting_jobs().map(|(_, waiting)| waiting.for_worker));
             prop_assert_eq!(lengths, [IDS.iter().filter(is_queued).count() as u64]);
         }
 

@@ -7,6 +7,7 @@ mod credentials;
 mod definitions;
 mod delays;
 mod exhaustive;
+mod flow_control;
 mod jobs;
 mod maybe_called;
 mod operate;
@@ -89,6 +90,16 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::EFFECT_CURSOR_STAYS, circuit::closed_effects_behind_an_evicted_one_cause_no_further_reads),
     (faults::JOB_ACCEPT_LOST_LEASE, jobs::a_worker_that_lost_its_lease_cannot_end_the_job),
     (faults::JOB_IGNORE_CANCEL, jobs::a_cancelled_job_is_not_taken_or_retried),
+    (faults::JOB_IGNORE_SLOTS, flow_control::a_key_has_its_slots_and_delays_no_other),
+    (faults::JOB_PASSES_EARLIER, flow_control::a_key_has_its_slots_and_delays_no_other),
+    (faults::EFFECT_HIDES_LOST_BODY, script::a_response_that_is_too_large_is_lost),
+    (faults::JOB_LEAVES_SLOT_FREE, flow_control::a_key_has_its_slots_and_delays_no_other),
+    (
+        faults::JOB_PARKED_KEEPS_SLOT,
+        flow_control::a_job_keeps_its_slot_during_retries_and_frees_it_when_it_is_parked_or_cancelled,
+    ),
+    (faults::JOB_IGNORE_RATE, flow_control::a_rate_counts_from_the_start_of_the_runner),
+    (faults::JOB_FORGETS_WAITING, flow_control::a_deployment_changes_the_limit_of_waiting_jobs),
     (faults::EFFECT_START_NOT_STORED, script::a_command_is_stored_called_and_settled_with_its_result),
     (faults::EFFECT_FORGETS_WAIT, asked::a_wait_survives_a_restart),
 ];

@@ -144,7 +144,7 @@ impl World {
             "INV-EFF-8: {in_flight} in {throttle:?}"
         );
         let last_second = calls().filter(|call| now.wall.ms_since(call.at.wall) < 1_000).count() as u64;
-        let within_rate = limits.each.rate.is_none_or(|rate| last_second < rate.per_second + rate.burst);
+        let within_rate = limits.each.rate.is_none_or(|rate| last_second < rate.count + rate.burst);
         assert!(within_rate, "INV-EFF-8: {last_second} in a second in {throttle:?}");
     }
 

@@ -334,15 +334,15 @@ fn a_call_is_repeated_if_its_result_was_not_committed() {
 }
 
 #[test]
-fn a_response_that_is_too_large_is_replaced_by_a_note() {
+pub(super) fn a_response_that_is_too_large_is_lost() {
     let mut harness = harness();
     let call = only(harness.turn([received(charge("w-1"))]));
     let body = json!("x".repeat(PAYLOAD_BYTES_MAX));
     harness.turn([super::returned(&call, Outcome::Done(effect::Responded::new(200, body)))]);
     let (_, result) = results(&harness).remove(0);
     assert_eq!(
-        (&result["result_type"], &result["payload"]["truncated"]),
-        (&json!("succeeded"), &json!(true))
+        (&result["result_type"], &result["payload"], &result["body_lost"]),
+        (&json!("succeeded"), &json!(null), &json!(true))
     );
 }
 

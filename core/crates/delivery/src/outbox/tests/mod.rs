@@ -269,6 +269,7 @@ fn result_of(tenant: &str, id: &str) -> Entry {
     Entry::result(&EffectResult {
         in_doubt: false,
         earlier_definition: false,
+        body_lost: false,
         tenant,
         effect,
         command_id,

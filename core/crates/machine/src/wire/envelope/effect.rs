@@ -74,6 +74,8 @@ pub struct EffectResult {
     pub in_doubt: bool,
     /// The effect has kept a definition that is replaced, so the payload need not match the current schema.
     pub earlier_definition: bool,
+    /// The body of the response was too large, or was not text. The payload has `null` in its place.
+    pub body_lost: bool,
     /// The response of the service.
     pub payload: Value,
     /// The work item that waits for the result.
@@ -128,6 +130,8 @@ struct ResultWire {
     in_doubt: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     earlier_definition: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    body_lost: bool,
     #[serde(default)]
     payload: Value,
     #[serde(default)]
@@ -223,6 +227,7 @@ impl EffectResult {
             result_type: self.outcome,
             in_doubt: self.in_doubt,
             earlier_definition: self.earlier_definition,
+            body_lost: self.body_lost,
             payload: self.payload.clone(),
             metadata: Metadata { saga: self.saga.clone(), ..Metadata::default() },
             timestamp: self.timestamp.clone(),
@@ -259,6 +264,7 @@ impl EffectResult {
             outcome: wire.result_type,
             in_doubt: wire.in_doubt,
             earlier_definition: wire.earlier_definition,
+            body_lost: wire.body_lost,
             payload: wire.payload,
             saga: wire.metadata.saga,
             timestamp: wire.timestamp,
@@ -317,6 +323,7 @@ mod tests {
             outcome: EffectOutcome::Failed,
             in_doubt: true,
             earlier_definition: true,
+            body_lost: true,
             payload: Value::Null,
             saga: command.saga.clone(),
             timestamp: None,

@@ -1,8 +1,8 @@
 //! The schemas of `app.yaml`, `definitions.yaml`, aggregates, projections and sagas.
 
 use super::parts::{
-    Field, by_name, by_trigger, choice, expression, field, list, name, object, reference, such_as, text,
-    value,
+    Field, by_name, by_trigger, by_type_or_event, choice, expression, field, list, name, object, reference,
+    such_as, text, value,
 };
 use super::programs;
 use crate::access::AdminVerb;
@@ -110,6 +110,12 @@ pub(super) fn aggregate() -> Value {
             field("aggregate", "required", "the type", name()),
             field("initial_state", "required", "the state before the first event", value()),
             field("commands", "required", decide, programs::programs("command")),
+            field(
+                "refusals",
+                "none",
+                "a case with `when` and `refusal` that several commands share",
+                json!({ "type": "object", "additionalProperties": programs::named_refusal() }),
+            ),
             field("events", "required", evolve, programs::programs("event")),
             schemas("schemas of payloads and of the state", declared),
             field(
@@ -138,16 +144,25 @@ pub(super) fn projection() -> Value {
                 "a list, from `event`. `view_id` and `project` run for each `item` of it",
                 such_as(expression(), [json!("[1, 2]")]),
             ),
-            field("view_id", "required", "which row, from `event`. `null`: none", row),
+            field("view_id", "the common one", "the row for this event", row.clone()),
             field("project", "required", project, reference("row")),
         ],
     );
+    let is_source = ["project", "view_id", "for_each"].map(|name| json!({ "required": [name] }));
+    let source =
+        json!({ "if": { "type": "object", "anyOf": is_source }, "then": source, "else": reference("row") });
 
     object(
         "projection",
         vec![
             field("projection", "required", "the name of the view", name()),
-            field("on", "required", "how an event changes the view", by_trigger(source)),
+            field("view_id", "", "which row an event changes, from `event`. `null`: none", row),
+            field(
+                "on",
+                "required",
+                "how an event changes the view: a program, or an object with `project`",
+                by_trigger(source),
+            ),
             field(
                 "indexes",
                 "",
@@ -188,17 +203,18 @@ pub(super) fn projection() -> Value {
 }
 
 pub(super) fn saga() -> Value {
-    let correlate = "the id of the instance that an event belongs to. `null`: none";
+    let correlate =
+        "the id of the instance that an event belongs to. `null`: none. A rule for `AGGREGATE.EVENT` wins";
     let id = such_as(expression(), [json!("event.aggregate_id")]);
     let starts = "events that begin an instance. They must be in `correlate`. `schedule.NAME` and `parent.started` need no `correlate`";
     let searchable = "fields of the state by which operators can find instances, such as `address.country`";
-    let undo = "a program that gives the `work` which undoes this step. A step without one is not undone";
+    let undo = "instead of `undo`: a program that gives the `work` which undoes this step. A step with neither is not undone";
 
     object(
         "saga",
         vec![
             field("saga", "required", "the name", name()),
-            field("correlate", "none", correlate, by_trigger(id)),
+            field("correlate", "none", correlate, by_type_or_event(id)),
             field("starts_on", "required", starts, list(text())),
             field(
                 "runs",

@@ -5,7 +5,7 @@ use super::parts::{
     Field, choice, expression, field, list, name, object, object_or_expression, such_as, text, value, whole,
     with_one_of,
 };
-use crate::manifest::{effect, limits, provider};
+use crate::manifest::{effect, limits, provider, worker};
 use serde_json::{Value, json};
 
 pub(super) fn effect() -> Value {
@@ -82,7 +82,7 @@ pub(super) fn effect() -> Value {
                 statuses(),
             ),
             field("upstream", "host and port, or subject", upstream, name_or_expression),
-            field("limits", "none", "limits for calls at once and in a second", limits()),
+            field("limits", "none", "limits for calls at once, and for the rate of calls or jobs", limits()),
             schemas(
                 "the schema of the response",
                 vec![field(
@@ -194,6 +194,24 @@ fn worker() -> Value {
                 text(),
             ),
             field("timeout", "`1h`", "how long one attempt may take: 1 s to 7 days", text()),
+            field(
+                "at_once",
+                "no limit",
+                "how many jobs with the same `key` may be queued or running, for each tenant",
+                whole(1, worker::AT_ONCE_MAX),
+            ),
+            field(
+                "key",
+                "one for each tenant",
+                "the jobs of a tenant with the same key share `at_once`",
+                such_as(expression(), [json!("= command.payload.account")]),
+            ),
+            field(
+                "head_start",
+                "`0s`",
+                "a duration of at most 30 days, or an expression. The job passes those that have waited less long",
+                text(),
+            ),
         ],
     )
 }
@@ -244,7 +262,18 @@ fn limits() -> Value {
                 "how many calls may start in a second",
                 whole(1, limits::PER_SECOND_MAX),
             ),
-            field("burst", "1", "how many of them may start at once", whole(1, limits::PER_SECOND_MAX)),
+            field(
+                "per_minute",
+                "no limit",
+                "instead of `per_second`: how many calls may start in a minute",
+                whole(1, limits::PER_MINUTE_MAX),
+            ),
+            field(
+                "burst",
+                "1",
+                "with `per_second`: how many calls may start at once. A second can then have `burst` - 1 more calls",
+                whole(1, limits::PER_SECOND_MAX),
+            ),
             field(
                 "scope",
                 "`partition`",
@@ -253,7 +282,9 @@ fn limits() -> Value {
             ),
         ],
     );
-    limits["anyOf"] = json!([{ "required": ["in_flight_max"] }, { "required": ["per_second"] }]);
-    limits["dependencies"] = json!({ "burst": ["per_second"] });
+
+    let requires = |name: &str| json!({ "required": [name] });
+    limits["anyOf"] = Value::from_iter(["in_flight_max", "per_second", "per_minute"].map(requires));
+    limits["dependencies"] = json!({ "burst": requires("per_second") });
     limits
 }

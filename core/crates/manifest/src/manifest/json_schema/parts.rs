@@ -16,6 +16,16 @@ pub(super) struct Field {
     schema: Value,
 }
 
+impl Field {
+    /// The same field, which can also be a string.
+    pub(super) fn or_string(mut self) -> Self {
+        let description = self.schema.as_object_mut().and_then(|schema| schema.remove("description"));
+        self.schema = string_or(text(), self.schema);
+        self.schema["description"] = description.unwrap_or_default();
+        self
+    }
+}
+
 /// A field, with the texts of its row in `docs/reference/manifests.md`.
 pub(super) fn field(name: &'static str, default: &str, text: &str, mut schema: Value) -> Field {
     schema["description"] = json!(described(default, text));
@@ -75,9 +85,19 @@ pub(super) fn by_name(value: Value) -> Value {
     by_key(&format!("^{NAME}$"), value)
 }
 
-/// An object whose keys have the form `NAME.NAME`.
+/// An object whose keys have the form `NAME.NAME`. A key can list several, with commas.
 pub(super) fn by_trigger(value: Value) -> Value {
-    by_key(&format!(r"^{NAME}\.{NAME}$"), value)
+    by_key(&format!(r"^{NAME}\.{NAME}(\s*,\s*{NAME}\.{NAME})*$"), value)
+}
+
+/// An object whose keys have the form `NAME` or `NAME.NAME`.
+pub(super) fn by_type_or_event(value: Value) -> Value {
+    by_key(&format!(r"^{NAME}(\.{NAME})?$"), value)
+}
+
+/// The first schema for a string, and the second one for other values.
+pub(super) fn string_or(string: Value, other: Value) -> Value {
+    json!({ "if": { "type": "string" }, "then": string, "else": other })
 }
 
 fn by_key(pattern: &str, value: Value) -> Value {

@@ -2,11 +2,12 @@
 //! sections ([`contract`](crate::program::contract)).
 
 use super::parts::{
-    Field, by_name, expression, field, list, name, object, object_or_expression, reference, such_as, text,
-    value, whole, with_one_of,
+    Field, by_name, expression, field, list, name, object, object_or_expression, reference, string_or,
+    such_as, text, value, whole, with_one_of,
 };
 use crate::manifest::for_rows::AT_ONCE_MAX;
 use crate::program::dag::{CASES_MAX, STEPS_MAX};
+use crate::source::shorthand::TYPES;
 use serde_json::{Value, json};
 
 /// A kind of program: the name of its definition, and the fields of its cases.
@@ -30,26 +31,36 @@ pub(super) fn definitions() -> Vec<(String, Value)> {
     let mut all = Vec::new();
     for (kind, sections) in PROGRAMS {
         let case = || std::iter::once(when()).chain(sections()).collect::<Vec<Field>>();
-        // Only an event can have earlier names and forms.
-        let earlier = || if kind == "event" { vec![renamed_from(), upcast()] } else { Vec::new() };
-        let single: Vec<Field> = case().into_iter().chain([steps()]).chain(earlier()).collect();
+        let further = || match kind {
+            "event" => vec![renamed_from(), upcast()],
+            "command" => vec![payload_fields(), other_fields(), refuse_if()],
+            _ => Vec::new(),
+        };
+        let single: Vec<Field> = case().into_iter().chain([steps()]).chain(further()).collect();
         let one = format!("{kind}_case");
         let cases = reference(&format!("{kind}_case"));
         let cases = || json!({ "type": "array", "items": cases, "maxItems": CASES_MAX });
-        let several = [steps(), field("cases", "required", "the cases, if there are `steps` too", cases())];
+        let several =
+            [steps(), field("cases", "required", "the cases, if the program has other fields too", cases())];
         let program = json!({
             "if": { "type": "array" },
             "then": cases(),
             "else": {
                 "if": { "required": ["cases"] },
-                "then": object("program", several.into_iter().chain(earlier()).collect()),
+                "then": object("program", several.into_iter().chain(further()).collect()),
                 "else": object("case", single),
             },
         });
         all.push((one, object("case", case())));
         all.push((kind.to_owned(), program));
     }
-    all.extend([("work".to_owned(), work()), ("native".to_owned(), native())]);
+    let parts = [
+        ("work", work()),
+        ("steps", one_or_several_steps()),
+        ("native", native()),
+        ("type", type_of_field()),
+    ];
+    all.extend(parts.map(|(name, schema)| (name.to_owned(), schema)));
     all
 }
 
@@ -86,6 +97,39 @@ fn upcast() -> Field {
     field("upcast", "none", text, reference("upcast"))
 }
 
+fn payload_fields() -> Field {
+    let fields = string_or(text(), json!({ "type": "object", "additionalProperties": reference("type") }));
+    let text = "the fields of the payload with their types, or the path of a file in `schemas`. Other payloads are refused";
+    field("payload", "any", text, fields)
+}
+
+fn type_of_field() -> Value {
+    let names = json!({ "anyOf": [{ "enum": TYPES.map(|(name, ..)| name) }, { "pattern": "^schemas/" }] });
+    let one = json!({ "type": "array", "items": reference("type"), "minItems": 1, "maxItems": 1 });
+    string_or(names, json!({ "if": { "type": "array" }, "then": one, "else": super::application::schema() }))
+}
+
+fn other_fields() -> Field {
+    let text = "`false` refuses a payload with fields that are not listed";
+    field("other_fields", "`true`", text, json!({ "type": "boolean" }))
+}
+
+fn refuse_if() -> Field {
+    field(
+        "refuse_if",
+        "none",
+        "names of `refusals`. They are checked in this order, before the cases",
+        list(text()),
+    )
+}
+
+/// An entry of `refusals`.
+pub(super) fn named_refusal() -> Value {
+    let mut case = object("named refusal", vec![when(), refusal()]);
+    case["minProperties"] = json!(2);
+    case
+}
+
 fn convert() -> Vec<Field> {
     vec![field("payload", "", "the payload in its present form", value())]
 }
@@ -104,11 +148,7 @@ fn item_for() -> Field {
 
 /// A list whose items are objects, or an expression that gives it.
 fn list_or_expression(item: Value) -> Value {
-    json!({
-        "if": { "type": "string" },
-        "then": { "pattern": "^=" },
-        "else": list(item),
-    })
+    string_or(json!({ "pattern": "^=" }), list(item))
 }
 
 fn decide() -> Vec<Field> {
@@ -121,8 +161,17 @@ fn decide() -> Vec<Field> {
             item_for(),
         ],
     );
-    let event = json!({ "if": { "type": "string" }, "then": { "pattern": "^=" }, "else": event });
+    let event = string_or(json!({ "pattern": "^=" }), event);
 
+    vec![
+        field("events", "", "1 to 16 events: the command is accepted", list_or_expression(event)),
+        field("reply", "", "with `events`: what the caller gets, also when it repeats the command", value()),
+        refusal(),
+        field("erase", "", "`true` erases the aggregate. This cannot be undone", expression()),
+    ]
+}
+
+fn refusal() -> Field {
     let refusal = object(
         "refusal",
         vec![
@@ -130,14 +179,7 @@ fn decide() -> Vec<Field> {
             field("message", "required", "the reason, for people", text()),
         ],
     );
-    let refusal = json!({ "if": { "type": "string" }, "then": { "pattern": "^=" }, "else": refusal });
-
-    vec![
-        field("events", "", "1 to 16 events: the command is accepted", list_or_expression(event)),
-        field("reply", "", "with `events`: what the caller gets, also when it repeats the command", value()),
-        field("refusal", "", "the command is refused", refusal),
-        field("erase", "", "`true` erases the aggregate. This cannot be undone", expression()),
-    ]
+    field("refusal", "", "the command is refused", string_or(json!({ "pattern": "^=" }), refusal))
 }
 
 fn evolve() -> Vec<Field> {
@@ -216,7 +258,11 @@ fn compensate() -> Vec<Field> {
 }
 
 fn work_items() -> Field {
-    field("work", "", "at most 1,000 steps to request", list(reference("work")))
+    field("work", "", "a step to request, or a list of at most 1,000", reference("steps"))
+}
+
+fn one_or_several_steps() -> Value {
+    json!({ "if": { "type": "array" }, "then": list(reference("work")), "else": reference("work") })
 }
 
 fn work() -> Value {
@@ -245,18 +291,32 @@ fn work() -> Value {
         field("payload", "none", "what comes with it, as any JSON", value()),
     ]);
     let fields = vec![
-        work_name(),
-        command_field(command),
-        effect_field(effect),
+        work_name("the name of its target"),
+        command_field(command).or_string(),
+        effect_field(effect).or_string(),
         read,
-        saga,
+        saga.or_string(),
+        field("id", "", "the id of the aggregate or of the child, beside a target that is a string", value()),
+        field("payload", "none", "what comes with it, as any JSON", value()),
+        field(
+            "undo",
+            "none",
+            "the step or the steps that compensate it. They read the state at that time",
+            reference("steps"),
+        ),
         item_if(),
         item_for(),
         item,
         for_rows(),
         at_once(),
     ];
-    with_one_of(object("work item", fields), &TARGETS)
+
+    let mut work = with_one_of(object("work item", fields), &TARGETS);
+    work["dependencies"] = json!({
+        "read": ["name"],
+        "command": { "if": { "patternProperties": { "^command$": { "type": "string" } } }, "then": { "required": ["id"] } },
+    });
+    work
 }
 
 pub(super) fn for_rows() -> Field {
@@ -304,13 +364,13 @@ fn saga_field(further: Vec<Field>) -> Field {
     field("saga", "", "starts a child saga, and waits for its end", saga)
 }
 
-fn work_name() -> Field {
+fn work_name(default: &str) -> Field {
     let text = "the name of the step, for its triggers. It must not be the name of an aggregate";
-    field("name", "required", text, name())
+    field("name", default, text, name())
 }
 
 fn command_field(command: Value) -> Field {
-    field("command", "", "a command to an aggregate", command)
+    field("command", "", "a command to an aggregate, such as `order.confirm`", command)
 }
 
 fn effect_field(effect: Value) -> Field {
@@ -328,7 +388,7 @@ fn native() -> Value {
     );
     let effect = object("effect of a work item", vec![field("name", "required", "the effect", name())]);
     let fields = vec![
-        work_name(),
+        work_name("required"),
         command_field(command),
         effect_field(effect),
         read_field(Vec::new()),
@@ -341,7 +401,12 @@ fn native() -> Value {
         "native program",
         vec![
             field("native", "required", "the name of a program in Rust that the binary has", native),
-            field("asks", "none", "all steps that it may request", list(with_one_of(item, &TARGETS))),
+            field(
+                "asks",
+                "none",
+                "all steps that it may request, in their long form",
+                list(with_one_of(item, &TARGETS)),
+            ),
             field("sets", "none", "all timers that it may set", list(name())),
         ],
     )

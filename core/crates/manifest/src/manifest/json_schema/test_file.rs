@@ -77,6 +77,12 @@ fn responses() -> Value {
             "response",
             vec![
                 field("succeeded", "", "the effect is done, with this body", value()),
+                field(
+                    "body_lost",
+                    "`false`",
+                    "with `status`: the body is too large, or is not text",
+                    json!({ "type": "boolean" }),
+                ),
                 field("failed", "", "the effect is refused, with this body", value()),
                 field("status", "", "the status of the response", whole(100, 599)),
                 field("body", "none", "the body of a response with `status`", value()),

@@ -40,7 +40,7 @@ fn the_examples_of_the_guides_on_webhooks_and_workers_are_a_valid_application() 
     let app = App::load(&files, &BTreeMap::new()).expect("they are valid");
     assert_eq!(
         (app.webhooks.len(), app.jobs().count(), app.roles.len(), app.warnings),
-        (3, 1, 1, Vec::new())
+        (3, 2, 1, Vec::new())
     );
 }
 

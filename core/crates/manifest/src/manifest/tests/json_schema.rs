@@ -26,8 +26,9 @@ const MORE: [(&str, &str); 13] = [
         "
 saga: ironing
 starts_on: [parent.started]
-on_event: { parent.started: { complete: true } }
+on_event: { parent.started: { work: { name: iron, effect: render } }, 'iron.succeeded, iron.failed': { complete: true } }
 auto_migrate: true
+compensation: { iron: { work: { effect: render } } }
 migrate: { steps: { one: '1' }, cases: [{ when: one > 0, set: { a: 1 } }] }
 ",
     ),
@@ -230,9 +231,12 @@ fn objects_of_schema() -> (Objects, Objects) {
             else {
                 return;
             };
-            // These fields are removed from the program of an event before it is read.
-            let is_removed =
-                |name: &str| title != "application" && ["renamed_from", "upcast"].contains(&name);
+            // These fields are removed from the program of an event or a command before it is read.
+            let is_removed = |name: &str| {
+                (title != "application" && ["renamed_from", "upcast"].contains(&name))
+                    || (properties.contains_key("refuse_if")
+                        && ["payload", "other_fields", "refuse_if"].contains(&name))
+            };
             let names = properties.keys().filter(|name| !is_removed(name));
             known.insert((title.clone(), names.cloned().collect()));
             for name in object.get("required").and_then(Value::as_array).into_iter().flatten() {

@@ -374,6 +374,7 @@ impl Inference {
         let current = |types: &Types| types.of(&state).or(&initial_type);
 
         for (name, program) in &mut def.commands {
+            reader.set_program(name);
             let command = inputs::command(self.types.of(&Subject::Command(def.name.clone(), name.clone())));
             let command = inputs::with_known(&command, &[("name", name.as_str())]);
             let written =
@@ -409,6 +410,7 @@ impl Inference {
     fn projection(&mut self, def: &mut ProjectionDef, reader: &mut Reader<'_>) {
         let row = Subject::Row(def.name.clone());
         for ((aggregate, event), source) in &mut def.on {
+            reader.set_program(format_args!("{aggregate}.{event}"));
             let mut inputs = variables([("event", self.event(aggregate, event))]);
             if let Some(list) = &mut source.for_each {
                 let item = list.infer(&inputs, reader).item();

@@ -79,7 +79,9 @@ fn message<const N: usize>(
 
 /// The end of a work item.
 pub(super) fn outcome(payload: Type, item: Type) -> Type {
-    let further = [("in_doubt", Kind::Bool.into()), ("item", item), ("remaining", Kind::Int.into())];
+    let flag = || Type::from(Kind::Bool);
+    let further =
+        [("in_doubt", flag()), ("body_lost", flag()), ("item", item), ("remaining", Kind::Int.into())];
     message(&["work", "command_id"], payload, further)
 }
 

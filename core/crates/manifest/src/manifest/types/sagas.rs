@@ -106,6 +106,7 @@ impl Inference {
         after: &mut AfterProgram<'_>,
     ) {
         for ((aggregate, event), correlation) in &mut def.correlate {
+            reader.set_program(format_args!("{aggregate}.{event}"));
             let input = inputs::with_known(
                 &self.event(aggregate, event),
                 &[("type", &format!("{aggregate}.{event}"))],
@@ -119,6 +120,7 @@ impl Inference {
         let mut items = Vec::new();
         let saga = Saga { name, works };
         for ((trigger, program), is_start) in on_event.iter_mut().zip(are_starts) {
+            reader.set_program(trigger);
             let full_name = trigger.to_string();
             let (_, name) = full_name.split_once('.').unwrap_or_default();
             let event = match if is_start { starts } else { Starts::Typed } {
@@ -140,6 +142,7 @@ impl Inference {
         }
 
         for (work, program) in compensation {
+            reader.set_program(format_args!("compensation.{work}"));
             // A step is also undone if it has failed in doubt, or has not ended.
             let done = works
                 .get(work)

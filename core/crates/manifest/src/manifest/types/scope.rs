@@ -32,7 +32,6 @@ impl Scope {
     #[must_use]
     pub fn at(app: &App, kind: FileKind, path: &[(&Node, &str)]) -> Self {
         let Some((root, _)) = path.first() else { return Self::default() };
-        let keys = Vec::from_iter(path.iter().map(|(_, key)| *key));
 
         let mut errors = Vec::new();
         let mut reader = Reader::new("", &mut errors);
@@ -40,7 +39,7 @@ impl Scope {
 
         let owner = name(root.field(kind.as_str()).and_then(Node::as_text).unwrap_or_default());
         let mut scope = Self {
-            variables: inputs_of(app, kind, owner, &keys),
+            variables: inputs_of(app, kind, owner, &long_keys(kind, path)),
             definitions: reader.definitions().clone(),
             zones: app.zones.clone(),
         };
@@ -88,6 +87,56 @@ impl Scope {
             let view = name(query.field("view").and_then(Node::as_text).unwrap_or_default());
             self.variables.insert(variable.text.clone(), inputs::row(app.types.of(&Subject::Row(view))));
         }
+    }
+}
+
+/// The keys that the place has in the long form. A part that several programs share counts as one of the first.
+fn long_keys<'n>(kind: FileKind, path: &[(&'n Node, &'n str)]) -> Vec<&'n str> {
+    let first = |key: &'n str| key.split(',').next().unwrap_or_default().trim();
+    let keys_of = |section| {
+        path[0].0.field(section).into_iter().flat_map(Node::entries).map(|(key, _)| key.text.as_str())
+    };
+    let keys = Vec::from_iter(path.iter().map(|(_, key)| *key));
+
+    if let (FileKind::Saga, Some((step, _))) = (kind, path.iter().find(|(_, key)| *key == "undo")) {
+        let names = ["name", "command", "effect", "saga"].into_iter().filter_map(|field| step.field(field));
+        let name = names.filter_map(|name| name.field("name").unwrap_or(name).as_text()).next();
+        return vec!["compensation", name.and_then(|name| name.rsplit('.').next()).unwrap_or_default()];
+    }
+
+    match (kind, &keys[..]) {
+        (FileKind::Aggregate, ["refusals", name, ..]) => {
+            let commands = path[0].0.field("commands").into_iter().flat_map(Node::entries);
+            let uses = |program: &Node| {
+                program
+                    .field("refuse_if")
+                    .into_iter()
+                    .flat_map(Node::items)
+                    .any(|item| item.as_text() == Some(name))
+            };
+            vec![
+                "commands",
+                commands
+                    .filter(|(_, program)| uses(program))
+                    .map(|(key, _)| key.text.as_str())
+                    .next()
+                    .unwrap_or_default(),
+            ]
+        }
+        (FileKind::Projection, ["view_id"]) => {
+            vec!["on", keys_of("on").next().map(first).unwrap_or_default()]
+        }
+        (FileKind::Projection, ["on", triggers, "view_id" | "for_each"]) => vec!["on", first(triggers)],
+        (FileKind::Projection, ["on", triggers, ..]) => vec!["on", first(triggers), "project"],
+        (FileKind::Saga, ["correlate", aggregate]) if !aggregate.contains('.') => {
+            let mut triggers = keys_of("on_event").flat_map(|key| key.split(',')).map(str::trim);
+            vec![
+                "correlate",
+                triggers.find(|trigger| trigger.split('.').next() == Some(aggregate)).unwrap_or_default(),
+            ]
+        }
+        (FileKind::Saga, ["on_event", triggers, ..]) => vec!["on_event", first(triggers)],
+        _ => keys,
     }
 }
 

@@ -3,25 +3,31 @@
 use super::{Case, DagProgram, Step};
 use crate::cel::Evaluator;
 use crate::program::expr::{Run, evaluate};
-use crate::program::{Gas, Inputs, Program, ProgramError};
+use crate::program::{Gas, Inputs, Program, ProgramError, Reads, lost_body};
 use serde_json::{Map, Value};
 
 impl Program for DagProgram {
     fn run(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Result<Value, ProgramError> {
         self.check_payload(inputs)?;
 
-        let event = self.event_with_integers(inputs);
-        let converted: Option<Vec<_>> = event.as_ref().map(|event| {
-            inputs
-                .iter()
-                .map(|(name, input)| (*name, if *name == "event" { event } else { *input }))
-                .collect()
-        });
-        self.evaluate(converted.as_deref().unwrap_or(inputs), gas, |evaluator| {
-            match self.enter(evaluator)? {
+        self.with_completed_event(inputs, |inputs| {
+            self.evaluate(inputs, gas, |evaluator| match self.enter(evaluator)? {
                 Some(case) => case.fill(evaluator).map(Value::Object),
                 None => Ok(Value::Object(Map::new())),
-            }
+            })
+        })
+    }
+
+    fn accepts_lost_body(&self, event: &Value) -> bool {
+        let mut conditions = Reads::default();
+        self.cases.iter().all(|case| {
+            self.add_reads_of_steps(&case.when_needs, &mut conditions);
+            case.when.iter().for_each(|when| conditions.add_intermediate(when));
+
+            let mut reads = conditions.clone();
+            self.add_reads_of_steps(&case.needs, &mut reads);
+            case.sections.iter().for_each(|(_, template)| template.add_reads(&mut reads));
+            conditions.accepts_lost_body(event) && reads.accepts_lost_body(event)
         })
     }
 
@@ -38,29 +44,56 @@ impl DagProgram {
     /// The position of the case that applies to these inputs; `None` also if a condition fails.
     #[must_use]
     pub fn case_for(&self, inputs: &Inputs<'_>, gas: &mut Gas) -> Option<usize> {
-        self.evaluate(inputs, gas, |evaluator| self.select(evaluator)).ok()?
+        self.with_completed_event(inputs, |inputs| {
+            self.evaluate(inputs, gas, |evaluator| self.select(evaluator))
+        })
+        .ok()?
     }
 
-    /// The event, if the schema of its payload makes an integer of a double.
-    fn event_with_integers(&self, inputs: &Inputs<'_>) -> Option<Value> {
-        let schema = self.schemas.payload.as_ref()?;
-        let (_, event) = inputs.iter().find(|(name, _)| *name == "event")?;
-        let payload = schema.with_integers(&event["payload"])?;
+    fn add_reads_of_steps(&self, needs: &[usize], reads: &mut Reads) {
+        needs.iter().for_each(|step| reads.add_intermediate(&self.steps[*step].expr));
+    }
 
-        let mut event = (*event).clone();
-        event["payload"] = payload;
-        Some(event)
+    /// Calls `run` with the inputs as the expressions read them.
+    fn with_completed_event<T>(&self, inputs: &Inputs<'_>, run: impl FnOnce(&Inputs<'_>) -> T) -> T {
+        let Some(event) = lost_body::event_in(inputs).and_then(|event| self.completed(event)) else {
+            return run(inputs);
+        };
+        let inputs =
+            inputs.iter().map(|(name, input)| (*name, if *name == "event" { &event } else { *input }));
+        run(&Vec::from_iter(inputs))
+    }
+
+    /// The event, if it lacks `body_lost`, or if the schema of its payload makes an integer of a double.
+    fn completed(&self, event: &Value) -> Option<Value> {
+        let payload =
+            self.schemas.payload.as_ref().and_then(|schema| schema.with_integers(&event["payload"]));
+        let lacks_flag = !lost_body::is_lost(event) && self.reads.asks_for_lost_body();
+        if payload.is_none() && !lacks_flag {
+            return None;
+        }
+
+        let mut fields = event.as_object()?.clone();
+        fields.extend(payload.map(|payload| ("payload".to_owned(), payload)));
+        fields.extend(lacks_flag.then(|| (lost_body::FIELD.to_owned(), false.into())));
+        Some(Value::Object(fields))
     }
 
     /// Checks the payload of a signal or a response against its schema. That of an earlier definition had another one.
     fn check_payload(&self, inputs: &Inputs<'_>) -> Result<(), ProgramError> {
         let Some(schema) = &self.schemas.payload else { return Ok(()) };
-        let event =
-            inputs.iter().find(|(name, event)| *name == "event" && event["earlier_definition"] != true);
+        let is_exempt = |event: &Value| {
+            event["earlier_definition"] == true
+                || (lost_body::is_lost(event) && self.reads.asks_for_lost_body())
+        };
+        let Some(event) = lost_body::event_in(inputs).filter(|event| !is_exempt(event)) else {
+            return Ok(());
+        };
+        let Some(detail) = schema.mismatch("payload", &event["payload"]) else { return Ok(()) };
 
-        let mismatch = event.and_then(|(_, event)| schema.mismatch("payload", &event["payload"]));
-        let line = self.line_of_case(0).map(str::to_owned);
-        mismatch.map_or(Ok(()), |detail| Err(ProgramError::evaluation(detail).at(line)))
+        let error =
+            if lost_body::is_lost(event) { lost_body::error() } else { ProgramError::evaluation(detail) };
+        Err(error.at(self.line_of_case(0).map(str::to_owned)))
     }
 
     pub(super) fn evaluate<'a, T>(

@@ -222,6 +222,7 @@ impl Runner {
             outcome: EffectOutcome::Failed,
             in_doubt: maybe_called,
             earlier_definition: false,
+            body_lost: false,
             payload: json!({ "code": "dropped", "message": reason }),
             saga: saga_of(&message.payload),
             timestamp: Some(now.wall.rfc3339()),

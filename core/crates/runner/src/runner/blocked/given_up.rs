@@ -12,7 +12,7 @@
 
 use super::{Input, Output, Runner};
 use crate::runner::Cx;
-use cloudlysis_consumer::dead_letters::release::NextMessage;
+use cloudlysis_consumer::dead_letters::release::{NextMessage, Resent};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters, KeyBlocked, NewDeadLetter, Subject};
 use cloudlysis_delivery::outbox::registry::{faults, invariants, marks};
 use cloudlysis_delivery::outbox::{Body, COMMAND_FAILED, Entry};
@@ -44,6 +44,8 @@ impl Runner {
         }
 
         self.record_given_up_row(&given_up.entry, cx)?;
+        let result = if given_up.cause.is_some() { Resent::Failed } else { Resent::BehindFailed };
+        self.dead_letters.record_resent(given_up.position, result, cx);
 
         let payload = serde_json::to_vec(&given_up.entry).expect("an entry serialises");
         let dead_letter = NewDeadLetter {

@@ -9,14 +9,14 @@
 //! Batches have ticks of their own. A timer or a deferred message in the same tick could overtake the held work that a resumed
 //! instance sends.
 
-use super::{Input, NO_TICKET, Operation, OperationResult, Output, Responded, Restart, Runner};
+use super::{Input, NO_TICKET, Operation, OperationResult, Output, Responded, Restart, RestartFrom, Runner};
 use crate::batch::registry::faults;
 use crate::batch::{
     self, Action, BatchKey, DueItem, EffectVersion, Fingerprint, InstanceVersion, ItemResult, Next, Target,
 };
 use crate::runner::{Cx, effect_cx};
 use crate::saga::queries::{Moment, WaitCause};
-use crate::saga::{self, Instance, SignalWithoutEffect};
+use crate::saga::{self, Instance, Leftover, SignalWithoutEffect};
 use cloudlysis_delivery::effect::{self, LedgerRow, Phase};
 use cloudlysis_delivery::outbox::Entry;
 use cloudlysis_machine::operator::{Refusal, response_of};
@@ -26,15 +26,15 @@ use cloudlysis_machine::{Halt, Now, ReadTxn, Result};
 use serde_json::Value;
 use std::sync::Arc;
 
-/// The result of an item, and how many messages have waited for the end of its pause.
 struct Applied {
     result: ItemResult,
-    released: usize,
+    /// How many messages the item applies: those that have waited for the end of its pause, or its history.
+    messages: usize,
 }
 
 impl From<ItemResult> for Applied {
     fn from(result: ItemResult) -> Self {
-        Self { result, released: 0 }
+        Self { result, messages: 0 }
     }
 }
 
@@ -48,6 +48,16 @@ struct Selected<'s> {
 
 fn wrong_kind(due: &DueItem) -> Halt {
     batch::TABLE.corrupt(format!("an item does not fit the action of {}", due.batch.id))
+}
+
+/// A dry run responds with the leftovers for which the restart itself would be refused.
+fn result_of_restart(leftovers: &[Leftover]) -> ItemResult {
+    if let Some(why) = Leftover::refusal(leftovers) {
+        return ItemResult::refused(why);
+    }
+    let details =
+        Vec::from_iter(leftovers.iter().map(|Leftover { name, detail, .. }| format!("`{name}` {detail}")));
+    ItemResult::accepted(true, (!details.is_empty()).then(|| details.join("; ")))
 }
 
 /// Reports an operation, so that the log has the same line as for a single request.
@@ -73,11 +83,11 @@ impl Runner {
                 0
             }
             Some(Next::Apply(due)) => {
-                let Applied { result, released } = self.apply_to_item(now, &due, cx)?;
+                let Applied { result, messages } = self.apply_to_item(now, &due, cx)?;
                 self.batches.record(now, *due, result, cx);
 
-                // A released message is as much work as an item.
-                remaining.saturating_sub(u32::try_from(1 + released).unwrap_or(u32::MAX))
+                // A message is as much work as an item.
+                remaining.saturating_sub(u32::try_from(1 + messages).unwrap_or(u32::MAX))
             }
         };
 
@@ -171,6 +181,10 @@ impl Runner {
             Action::Migrate => saga::Verb::Migrate { reason, force: false },
             Action::RetryStuck => saga::Verb::Retry { reason },
             Action::Restart => return self.restart_selected(now, selected, cx).map(Applied::from),
+            Action::RestartFrom(_) => {
+                let messages = instance.history.map_or(0, |history| history.entries.into());
+                return Ok(Applied { result: self.restart_selected(now, selected, cx)?, messages });
+            }
             Action::Signal { signal, payload } => {
                 return Ok(self.signal_selected(now, selected, signal, payload, cx).into());
             }
@@ -206,19 +220,19 @@ impl Runner {
         let guesses = due.dry_run && self.config.faults.has(faults::BATCH_DRY_RUN_GUESSES);
         Applied {
             result: ItemResult::accepted(after.changed || guesses, warning.map(Into::into)),
-            released: after.released,
+            messages: after.released,
         }
     }
 
     fn restart_selected(&mut self, now: Now, selected: &Selected<'_>, cx: &mut Cx<'_>) -> Result<ItemResult> {
         let Selected { due, saga, correlation, instance } = *selected;
-        let stream_seq = match instance.first_event() {
-            Ok(stream_seq) => stream_seq,
-            Err(why) => return Ok(ItemResult::refused(why)),
-        };
-        let message = match due.first_event.clone().ok_or_else(|| wrong_kind(due))? {
-            Ok(message) => message,
-            Err(why) => return Ok(ItemResult::refused(why)),
+        let from = match (&due.action, instance.first_event()) {
+            (Action::RestartFrom(from), _) => RestartFrom::Step(from.clone()),
+            (_, Err(why)) => return Ok(ItemResult::refused(why)),
+            (_, Ok(stream_seq)) => match due.first_event.clone().ok_or_else(|| wrong_kind(due))? {
+                Ok(message) => RestartFrom::FirstEvent { message: Box::new(message), stream_seq },
+                Err(why) => return Ok(ItemResult::refused(why)),
+            },
         };
 
         let instance = saga::Restart {
@@ -229,11 +243,12 @@ impl Runner {
             restarts: instance.restarts,
             dry_run: due.dry_run,
         };
-        let restart = Restart { instance, message, stream_seq };
+        let restart = Restart { instance, from };
         let response = response_of(self.on_restart(now, &restart, cx))?;
 
-        let result =
-            response.as_ref().map_or_else(ItemResult::of_refusal, |_| ItemResult::accepted(true, None));
+        let result = response
+            .as_ref()
+            .map_or_else(ItemResult::of_refusal, |after| result_of_restart(&after.leftovers));
         log(due, Operation::Restart(Box::new(restart)), response.map(OperationResult::Saga), cx);
         Ok(result)
     }
@@ -324,6 +339,7 @@ impl Runner {
             | Action::Migrate
             | Action::RetryStuck
             | Action::Restart
+            | Action::RestartFrom(_)
             | Action::Signal { .. } => return Err(wrong_kind(due)),
         };
         let is_retry = matches!(verb, effect::operate::Verb::Retry { .. });

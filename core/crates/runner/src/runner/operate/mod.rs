@@ -64,14 +64,29 @@ impl Operation {
     }
 }
 
-/// Restart an instance from its first event.
+/// Restart a finished instance.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Restart {
     pub instance: saga::Restart,
-    /// The message with the event that the instance started with.
-    pub message: EventMessage,
-    /// Its sequence in `AGGREGATE_EVENTS`.
-    pub stream_seq: u64,
+    pub from: RestartFrom,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub enum RestartFrom {
+    FirstEvent {
+        /// The message with the event that the instance started with.
+        message: Box<EventMessage>,
+        /// Its sequence in `AGGREGATE_EVENTS`.
+        stream_seq: u64,
+    },
+    Step(saga::FromStep),
+}
+
+impl Restart {
+    #[must_use]
+    pub fn with_first_event(instance: saga::Restart, message: EventMessage, stream_seq: u64) -> Self {
+        Self { instance, from: RestartFrom::FirstEvent { message: Box::new(message), stream_seq } }
+    }
 }
 
 /// Replay a message for one saga.
@@ -204,18 +219,34 @@ impl Runner {
         restart: &Restart,
         cx: &mut Cx<'_>,
     ) -> Operated<saga::InstanceAfterCommand> {
-        let Restart { instance, message, stream_seq } = restart;
-        let saga::Restart { tenant, saga, correlation, .. } = instance;
-        refuse_if_blocked((tenant, saga, correlation), cx.txn())?;
+        let Restart { instance, from } = restart;
+        refuse_if_blocked((&instance.tenant, &instance.saga, &instance.correlation), cx.txn())?;
 
-        // A message can have several events. The instance restarts with the first one that starts it.
+        let result = match from {
+            RestartFrom::FirstEvent { message, stream_seq } => {
+                let first = self.first_event_in(message, *stream_seq, instance)?;
+                self.sagas.restart(now, instance, &first, cx)?
+            }
+            RestartFrom::Step(from) => self.sagas.restart_from_step(now, instance, from, cx)?,
+        };
+        Ok(self.pass_on(now, result, cx))
+    }
+
+    /// A message can have several events. The instance restarts with the first one that starts it.
+    fn first_event_in(
+        &self,
+        message: &EventMessage,
+        stream_seq: u64,
+        restart: &saga::Restart,
+    ) -> Operated<InstanceEvent> {
+        let saga::Restart { tenant, saga, correlation, .. } = restart;
         let starts_instance = |happened: &InstanceEvent| {
             happened.starts && happened.tenant == *tenant && happened.correlation == *correlation
         };
         let first = self.sagas.definitions.current(saga).and_then(|definition| {
             (0..message.events.len())
                 .filter_map(|nth| {
-                    correlated(definition, message, nth, *stream_seq, self.config.gas_max).ok()?
+                    correlated(definition, message, nth, stream_seq, self.config.gas_max).ok()?
                 })
                 .find(starts_instance)
         });
@@ -224,9 +255,7 @@ impl Runner {
                 "no instance `{correlation}` of saga `{saga}` starts with message {stream_seq}"
             ));
         };
-
-        let result = self.sagas.restart(now, instance, &first, cx)?;
-        Ok(self.pass_on(now, result, cx))
+        Ok(first)
     }
 
     /// Passes on what an operator's command has caused: the requests of the instance, then the ends of its dropped work.

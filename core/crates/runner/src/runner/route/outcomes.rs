@@ -9,6 +9,7 @@ use crate::saga::recovery::Recovery;
 use crate::saga::registry::faults;
 use crate::saga::store::erase::erased_at;
 use crate::saga::{Incoming, Sources, WorkEnded};
+use cloudlysis_consumer::dead_letters::release::Resent;
 use cloudlysis_delivery::effect::registry::marks;
 use cloudlysis_delivery::effect::{Arrival, Ended};
 use cloudlysis_delivery::outbox::{End, Entry, Origin, Settlement, WorkRef};
@@ -43,6 +44,7 @@ impl Runner {
     /// that requested it.
     pub(crate) fn on_settled(&mut self, now: Now, settlement: Settlement, cx: &mut Cx<'_>) -> Result<()> {
         self.erasures.check_again(now);
+        self.dead_letters.record_resent(settlement.position, Resent::Ended, cx);
         cx.emit(Output::EntryEnded(settlement.waited));
         if let Some(stored) = &settlement.stored
             && let Some((source, consumer)) =
@@ -177,6 +179,7 @@ pub(crate) fn end_from_result(result: EffectResult, stored_at: Option<Wall>) -> 
     ResultFor::Work(Box::new(WorkEnded {
         in_doubt: result.in_doubt,
         earlier_definition: result.earlier_definition,
+        body_lost: result.body_lost,
         timestamp: result.timestamp,
         stored_at,
         ..ended

@@ -7,24 +7,22 @@
 //! A tool can publish a message of our own nodes again. Its version is then taken, but that is also so after a stream has lost its
 //! end. So it waits for one read, and is dropped only if the stream still has the message of the row.
 //!
-//! Durable: one row for each aggregate, in `saga_forgotten`. It stays as long as its events do.
+//! Durable: one row for each aggregate (`last_versions`).
 //!
 //! - INV-SAGA-26: no saga gets a message whose version an earlier message of its aggregate has.
 
+use crate::last_versions::{self, read, write};
 use crate::runner::registry::faults;
 use crate::runner::{Cx, Output, Runner};
 use cloudlysis_consumer::consumer::Delivery;
 use cloudlysis_machine::wire::envelope::EventMessage;
 use cloudlysis_machine::wire::headers::{COMMAND_FINGERPRINT, Headers, NATS_EXPECTED_LAST_SUBJECT_SEQUENCE};
-use cloudlysis_machine::wire::keys::{compose, parse_position, position};
-use cloudlysis_machine::{Mono, Now, Outcome, ReadTxn, Result, StoreCx, Table};
+use cloudlysis_machine::{Mono, Now, Outcome, ReadTxn, Result, StoreCx};
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 
 /// The time after which a read without a response is repeated, in milliseconds.
 const READ_AGAIN_MS: u64 = 1_000;
-
-const TABLE: Table = Table::SagaForgotten;
 
 /// Requests the next message of one subject of `AGGREGATE_EVENTS`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -161,17 +159,7 @@ fn versions_in(subject: &str, body: &[u8]) -> Option<RangeInclusive<u64>> {
 }
 
 fn key_of(message: &EventMessage) -> Vec<u8> {
-    compose("version", &[message.tenant.as_str(), message.aggregate.as_str(), message.id.as_str()])
-}
-
-/// The last version, and the sequence of its message.
-fn read(key: &[u8], txn: &dyn ReadTxn) -> Result<Option<(u64, u64)>> {
-    let row = txn.get(TABLE, key)?.and_then(|row| row.split_at_checked(size_of::<u64>()));
-    Ok(row.and_then(|(version, seq)| parse_position(version).zip(parse_position(seq))))
-}
-
-fn write(key: &[u8], version: u64, stream_seq: u64, cx: &mut StoreCx<'_>) {
-    cx.put(TABLE, key, [position(version), position(stream_seq)].as_flattened());
+    last_versions::key(&message.tenant, &message.aggregate, &message.id)
 }
 
 /// Records a message of our own nodes. They have read all earlier ones, so its version is free.

@@ -3,6 +3,7 @@
 use crate::runner::registry::faults;
 use crate::runner::{Cx, Input, Output, Runner, Source, effect_cx};
 use crate::saga::{Incoming, NextStep, Requests, TimerChange, WorkRequest};
+use cloudlysis_consumer::dead_letters::release::Resent;
 use cloudlysis_delivery::effect::{Arrival, Effects, Ended};
 use cloudlysis_delivery::outbox::Entry;
 use cloudlysis_machine::{Now, ReadTxn, Result};
@@ -106,7 +107,10 @@ impl Runner {
             cx.child(Input::Outbox, Output::Outbox, |cx| self.outbox.take_local_effect(now, has_ledger, cx))?;
 
         self.erasures.check_again(now);
-        command.map_or(Ok(()), |command| self.on_work(now, WorkRequest::InCommit(command), cx))
+        let Some((position, command)) = command else { return Ok(()) };
+
+        self.dead_letters.record_resent(position, Resent::Ended, cx);
+        self.on_work(now, WorkRequest::InCommit(command), cx)
     }
 
     /// Nothing is sent until all consumers are bound, for the streams may not be the ones this store knows. A drain

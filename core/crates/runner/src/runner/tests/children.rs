@@ -130,6 +130,7 @@ fn a_child_that_is_rebuilt_late_gets_a_result_that_came_after_the_loss() {
         outcome: EffectOutcome::Succeeded,
         in_doubt: false,
         earlier_definition: false,
+        body_lost: false,
         payload: Value::Null,
         saga: Some(SagaRef {
             saga: name("child"),

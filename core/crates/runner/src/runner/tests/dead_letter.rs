@@ -70,7 +70,8 @@ pub(super) fn an_entry_without_a_response_becomes_a_dead_letter_and_can_be_repla
 #[test]
 fn a_replayed_entry_that_fails_is_a_dead_letter_again() {
     let mut world = World::with_given_up_command();
-    assert_eq!(world.replay_all().applied, 1);
+    let selection = world.replay_all();
+    assert_eq!((selection.applied, selection.in_flight), (0, 1));
     assert_eq!((world.blocked_keys(), world.harness.machine().outbox().depth()), (vec![], 1));
     for _ in 0..4 {
         world.wait(OUTBOX_LIMITS.backoff_ms_max);
@@ -111,6 +112,21 @@ fn a_failed_command_is_a_dead_letter_at_once_and_a_replay_continues_the_saga() {
     world.replay_all();
     world.run();
     assert_eq!(world.status("acme", "o-1"), Some(Status::Completed));
+}
+
+#[test]
+fn a_command_counts_as_applied_only_if_it_does_not_fail_again() {
+    let mut world = World::with_failed_command();
+    for (fails, expected) in [(true, [0, 0, 1, 0, 1]), (false, [1, 0, 0, 1, 0])] {
+        world.services.commands_fail = fails;
+        world.replay_all();
+        world.run();
+        world.run();
+
+        let (_, last) =
+            DeadLetters::selections(&world.harness.store).expect("reads").pop_last().expect("a selection");
+        assert_eq!([last.applied, last.in_flight, last.returned, last.released, last.failed], expected);
+    }
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn restart(world: &mut World, id: &str) {
     };
 
     let operation =
-        Box::new(Operation::Restart(Box::new(Restart { instance, message: erasure("o-1"), stream_seq: 1 })));
+        Box::new(Operation::Restart(Box::new(Restart::with_first_event(instance, erasure("o-1"), 1))));
     world.request(|ticket| Input::OperatorRequest { ticket, operation }).expect("it is restarted");
 }
 

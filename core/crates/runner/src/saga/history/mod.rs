@@ -1,8 +1,8 @@
 //! The history of a saga instance: what it received, and what it decided.
 //!
 //! An entry is written in the same commit as its transition. No program reads the entries. They are exported, and compared
-//! with what another definition would decide ([`compare`](super::compare)). They are removed with their instance. A restart begins a new
-//! history. A finished instance has no transitions, so later answers are not recorded. Only the start events that it
+//! with what another definition would decide ([`compare`](super::compare)). They are removed with their instance. A restart keeps those
+//! before its step. A finished instance has no transitions, so later answers are not recorded. Only the start events that it
 //! ignores are: every entry after the one that finished it is such an event.
 //!
 //! Limits: the first [`ENTRIES_MAX`] entries are kept, up to [`BYTES_MAX`]. Of the later ones, only the newest are kept,
@@ -14,6 +14,7 @@ pub use super::instance::extent::{BYTES_MAX, ENTRIES_MAX, RequestedWork};
 
 use super::instance::compressed::InlineHistory;
 use super::instance::extent::entry_key;
+use super::instance::starts::aggregate_and_version;
 use super::instance::{Instance, StatusKind};
 use super::keys::{self, InstanceKey};
 use cloudlysis_consumer::dead_letters::DeadLetters;
@@ -52,6 +53,9 @@ pub struct Entry<'a> {
     pub at: Wall,
     pub received: Received<'a>,
     pub decided: Decided,
+    /// What identifies the message among its copies, if the event does not show that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Cow<'a, str>>,
 }
 
 /// The cause of a transition.
@@ -114,6 +118,16 @@ impl<'a> Received<'a> {
         Self::Message { trigger: Cow::Borrowed(trigger), event: Cow::Borrowed(event) }
     }
 
+    /// Whether it is a message that can have copies, and whose event lacks its cause. Only an event with a version has it.
+    fn hides_cause(&self, cause: &str) -> bool {
+        let Self::Message { trigger, .. } = self else { return false };
+        match **trigger {
+            Trigger::Event { .. } => aggregate_and_version(cause).is_none(),
+            Trigger::Signal { .. } | Trigger::Schedule { .. } => true,
+            Trigger::Work { .. } | Trigger::Timer { .. } | Trigger::Parent { .. } => false,
+        }
+    }
+
     /// The message of an aggregate that contains this event; `None` if it is something else.
     #[must_use]
     pub fn event_message(&self, tenant: &TenantId) -> Option<EventMessage> {
@@ -171,14 +185,30 @@ impl Instance {
             && self.history.is_some_and(|extent| extent.truncated)
     }
 
+    /// Stages entries of its earlier life as the first ones of its new history.
+    pub(super) fn record_again(&mut self, key: &[u8], entries: &[Entry<'_>], cx: &mut StoreCx<'_>) {
+        let Some(extent) = self.history.as_mut() else { return };
+        for entry in entries {
+            extent.add(key, &entry.encode(), cx);
+        }
+    }
+
     /// Stages an entry. `key` is the key of the instance.
-    pub(super) fn record(&mut self, now: Now, key: &[u8], received: Received<'_>, cx: &mut StoreCx<'_>) {
+    pub(super) fn record(
+        &mut self,
+        now: Now,
+        key: &[u8],
+        received: Received<'_>,
+        cause: &str,
+        cx: &mut StoreCx<'_>,
+    ) {
         let work = std::mem::take(&mut self.unrecorded);
         let Some(extent) = self.history.as_mut() else { return };
 
         let timers = self.timers.iter().map(|timer| (timer.name.clone(), timer.due)).collect_tree();
         let decided = Decided { work, timers, status: self.status.as_str().into() };
-        let row = Entry { at: now.wall, received, decided }.encode();
+        let cause = received.hides_cause(cause).then_some(cause.into());
+        let row = Entry { at: now.wall, received, decided, cause }.encode();
 
         extent.add(key, &row, cx);
     }

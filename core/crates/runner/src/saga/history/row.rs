@@ -52,6 +52,7 @@ impl Entry<'_> {
     pub(super) fn encode(&self) -> Vec<u8> {
         let Decided { work, timers, status } = &self.decided;
         values(&self.received)
+            .filter(|_| self.cause.is_none())
             .map_or_else(|| encode(self), |values| encode(&(self.at, values, work, timers, status)))
     }
 
@@ -78,6 +79,7 @@ impl Entry<'_> {
             at,
             received: Received::Message { trigger: Cow::Owned(trigger), event },
             decided: Decided { work, timers, status },
+            cause: None,
         })
     }
 }

@@ -75,6 +75,11 @@ impl Steps {
         self.began.as_deref()
     }
 
+    /// Takes the counts of an instance that has repeated the past of this one.
+    pub(crate) fn with_counts_of(&self, other: Option<Self>) -> Self {
+        Self { began: self.began.clone(), asked: other.map(|other| other.asked).unwrap_or_default() }
+    }
+
     /// Makes the cause with which the instance started a part of its ids.
     pub(crate) fn set_first_cause(&mut self, cause: &str) {
         self.began = Some(cause.to_owned());

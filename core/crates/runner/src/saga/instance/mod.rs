@@ -18,7 +18,7 @@ use cloudlysis_machine::typed::TypedTable;
 use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_machine::{Result, Table, Wall};
-use cloudlysis_manifest::manifest::SagaDef;
+use cloudlysis_manifest::manifest::{SagaDef, Trigger};
 use cloudlysis_manifest::program::contract::GRACE_MS_DEFAULT;
 use compressed::InlineHistory;
 use extent::{Extent, RequestedWork};
@@ -103,6 +103,9 @@ pub struct Instance {
     /// Later messages wait for the responses to these commands: those of timers that fired late, and those that a rebuild repeats.
     #[serde(rename = "overdue_commands", default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) awaited_commands: Vec<CommandId>,
+    /// The kinds of events and signals that came after its end, or still waited then. A restart must not overlook them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) missed: Vec<Trigger>,
     /// Set if an operator cancelled or killed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub intervention: Option<Intervention>,
@@ -255,6 +258,10 @@ impl PendingTimer {
         self.grace_ms.unwrap_or(GRACE_MS_DEFAULT)
     }
 
+    pub(crate) fn is_overdue(&self, now: Wall) -> bool {
+        self.due < now
+    }
+
     /// The time that its saga has set.
     #[must_use]
     pub fn first_due(&self) -> Wall {
@@ -363,6 +370,7 @@ impl Instance {
             timers: Vec::new(),
             inbox: Inbox::default(),
             awaited_commands: Vec::new(),
+            missed: Vec::new(),
             intervention: None,
             paused: None,
             context: happened.context.clone(),

@@ -111,6 +111,16 @@ pub(crate) fn restore_last_work(
     Ok(Some(key))
 }
 
+/// Moves all stored items back into the row. Their small rows stay.
+pub(crate) fn restore_all(key: &[u8], instance: &mut Instance, txn: &dyn ReadTxn) -> Result<()> {
+    for row in STORED_WORK.rows(txn, &prefix(key, instance)) {
+        instance.works.push(row?.1);
+    }
+    instance.works.sort_by_key(|work| work.nth);
+    instance.last_moved_out = None;
+    Ok(())
+}
+
 /// INV-SAGA-3: a running instance finds its stored items.
 pub(crate) fn check_last_stored_work(txn: &dyn ReadTxn, key: &[u8], instance: &Instance) -> Result<()> {
     if instance.status.is_final() {

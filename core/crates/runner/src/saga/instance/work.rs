@@ -89,7 +89,7 @@ impl Work {
 
 impl WorkState {
     /// The state of a work item with this outcome.
-    const fn ended(outcome: WorkOutcome, in_doubt: bool) -> Self {
+    pub(crate) const fn ended(outcome: WorkOutcome, in_doubt: bool) -> Self {
         match (outcome.is_done(), in_doubt) {
             (true, _) => Self::Done,
             (false, true) => Self::InDoubt,

@@ -22,6 +22,7 @@ use cloudlysis_machine::wire::envelope::{AGGREGATE_ERASED, NOT_FOUND, SagaRef, i
 use cloudlysis_machine::wire::id::{CommandId, EntityId, Name, TenantId};
 use cloudlysis_manifest::manifest::{Trigger, WorkOutcome};
 use cloudlysis_manifest::program::contract::CommandAccepted;
+use cloudlysis_manifest::program::lost_body;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -107,6 +108,9 @@ pub struct WorkEnded {
     /// Its effect has kept an earlier definition, so the payload is not checked with the current schema.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub earlier_definition: bool,
+    /// The body of the response is [lost](lost_body).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub body_lost: bool,
     /// It ends a read, or a rebuilt child that has read a value again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_read: bool,
@@ -367,12 +371,23 @@ impl WorkEnded {
             outcome,
             in_doubt: false,
             earlier_definition: false,
+            body_lost: false,
             follows_read: false,
             payload,
             sources: None,
             timestamp: None,
             stored_at: None,
             by_operator: None,
+        }
+    }
+
+    /// The outcome for which a history has this event.
+    pub(crate) fn recorded(work: WorkRef, outcome: WorkOutcome, event: &Value) -> Self {
+        Self {
+            in_doubt: event["in_doubt"] == true,
+            earlier_definition: event["earlier_definition"] == true,
+            body_lost: event[lost_body::FIELD] == true,
+            ..Self::new(work, outcome, event["payload"].clone())
         }
     }
 
@@ -406,6 +421,9 @@ impl WorkEnded {
         );
         if self.earlier_definition {
             event["earlier_definition"] = true.into();
+        }
+        if self.body_lost && lost_body::is_missing_in(&self.payload) {
+            lost_body::mark(&mut event);
         }
         event
     }

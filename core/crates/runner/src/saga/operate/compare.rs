@@ -7,11 +7,15 @@
 //! have come. It also ends where an operator discarded a dead letter or retried a stuck instance.
 //! Events that the recorded definition did not correlate are not in a history. Programs have the default gas limit.
 
+use super::restart::RESTART;
 use crate::saga::correlate::correlated;
 use crate::saga::history::{Decided, Entry, Received, RequestedWork, SagaHistory};
+use crate::saga::instance::moved_work;
+use crate::saga::store::PriorState;
+use crate::saga::transition::Transition;
 use crate::saga::{
     ByOperator, CompensationStep, Incoming, Instance, InstanceEvent, Operation, PendingTimer,
-    ReactionOutcome, SagaConfig, Sagas, Status, TimerFired, Verb, WorkEnded, WorkState, keys,
+    ReactionOutcome, Requests, SagaConfig, Sagas, Status, TimerFired, Verb, WorkEnded, WorkState, keys,
 };
 use cloudlysis_delivery::outbox::WorkRef;
 use cloudlysis_machine::operator::{Reason, response_of};
@@ -21,7 +25,7 @@ use cloudlysis_machine::wire::context::Context;
 use cloudlysis_machine::wire::envelope::SagaRef;
 use cloudlysis_machine::wire::id::{CommandId, Name};
 use cloudlysis_machine::{
-    CollectTree, MarkCounts, Mono, Now, Result, StoreCx, Table, Txn, Wall, Write, WriteBatch,
+    CollectTree, MarkCounts, Mono, Now, ReadTxn, Result, StoreCx, Table, Txn, Wall, Write, WriteBatch,
 };
 use cloudlysis_manifest::manifest::{SagaDef, Trigger, WorkOutcome};
 use cloudlysis_manifest::program::{GAS_MAX_DEFAULT, Natives};
@@ -58,7 +62,20 @@ pub struct Difference {
 /// # Errors
 /// When the machine breaks one of its invariants.
 pub fn compare(history: &SagaHistory, definition: &Arc<SagaDef>, natives: &Natives) -> Result<Comparison> {
-    rerun(history, definition, natives, &|recorded, instead| Some(recorded) == instead)
+    Ok(rerun(history, definition, natives, GAS_MAX_DEFAULT, &is_equal)?.0)
+}
+
+fn is_equal(recorded: &Decided, instead: Option<&Decided>) -> bool {
+    Some(recorded) == instead
+}
+
+/// The comparison for a restart. It also returns the instance with all its work items, if all transitions were compared.
+pub(super) fn repeat(
+    history: &SagaHistory,
+    definition: &Arc<SagaDef>,
+    gas_max: u64,
+) -> Result<(Comparison, Option<Instance>)> {
+    rerun(history, definition, &Natives::default(), gas_max, &is_equal)
 }
 
 /// The comparison for a migration. Timers keep their times, so they do not count. Neither does the payload of a step for which
@@ -79,7 +96,7 @@ pub(crate) fn replay(
         }
         None => recorded.work.is_empty(),
     };
-    rerun(history, &Arc::new(definition.clone()), &Natives::default(), &agrees)
+    Ok(rerun(history, &Arc::new(definition.clone()), &Natives::default(), GAS_MAX_DEFAULT, &agrees)?.0)
 }
 
 /// `agrees` gets a recorded decision, and that of the definition, if the message reaches it.
@@ -87,13 +104,16 @@ fn rerun(
     history: &SagaHistory,
     definition: &Arc<SagaDef>,
     natives: &Natives,
+    gas_max: u64,
     agrees: &dyn Fn(&Decided, Option<&Decided>) -> bool,
-) -> Result<Comparison> {
-    let config = SagaConfig {
+) -> Result<(Comparison, Option<Instance>)> {
+    let mut config = SagaConfig {
         definitions: [(history.saga.clone(), Arc::clone(definition))].collect_tree(),
         natives: natives.clone(),
         ..SagaConfig::default()
     };
+    config.settings.gas_max = gas_max;
+
     let mut store = MemoryStore::default();
     let mut txn = store.begin()?;
     let mut rerun = Rerun { history, definition, sagas: Sagas::recover(&config, &txn)? };
@@ -109,6 +129,10 @@ fn rerun(
         let reacted = match &entry.received {
             Received::Discard => break,
             Received::Operator { verb, .. } if verb == "retry" => break,
+            Received::Operator { verb, .. } if verb == RESTART => {
+                rerun.drop_overdue_timers(now, cx)?;
+                None
+            }
             Received::Message { trigger, event } => rerun.receive(now, nth, trigger, event, cx)?,
             Received::NextCompensation => Some(rerun.continue_compensation(now, cx)?),
             Received::Postponed { timer, until } => {
@@ -155,12 +179,10 @@ fn rerun(
         }
     }
 
-    if !history.truncated && comparison.compared == history.entries.len() {
-        let instance =
-            Instance::read(&txn, &keys::saga(&history.tenant_id, &history.saga, &history.correlation))?;
-        comparison.state = instance.map(|instance| instance.state);
-    }
-    Ok(comparison)
+    let is_complete = !history.truncated && comparison.compared == history.entries.len();
+    let instance = if is_complete { rerun.whole_instance(&txn)? } else { None };
+    comparison.state = instance.as_ref().map(|instance| instance.state.clone());
+    Ok((comparison, instance))
 }
 
 /// The number of entries that only continue the compensation of the first one.
@@ -239,6 +261,35 @@ impl Rerun<'_> {
         )
     }
 
+    fn whole_instance(&self, txn: &dyn ReadTxn) -> Result<Option<Instance>> {
+        let key = keys::saga(&self.history.tenant_id, &self.history.saga, &self.history.correlation);
+        let Some(mut instance) = Instance::read(txn, &key)? else { return Ok(None) };
+        moved_work::restore_all(&key, &mut instance, txn)?;
+        Ok(Some(instance))
+    }
+
+    /// Repeats the end of a restart from a step.
+    fn drop_overdue_timers(&mut self, now: Now, cx: &mut StoreCx<'_>) -> Result<()> {
+        let SagaHistory { tenant_id, saga, correlation, .. } = self.history;
+        let key = keys::saga(tenant_id, saga, correlation);
+        let instance = self.sagas.instances.load(&key, cx.txn())?;
+        let Some(mut instance) = instance.filter(|instance| !instance.status.is_final()) else {
+            return Ok(());
+        };
+
+        instance.timers.retain(|timer| !timer.is_overdue(now.wall));
+        let transition = Transition::new(
+            (tenant_id, saga, correlation),
+            &key,
+            self.definition,
+            RESTART,
+            now,
+            self.sagas.settings,
+        );
+        transition.record(&mut instance, Received::Operator { verb: RESTART.into(), reason: None }, cx);
+        self.sagas.write(now, &transition, PriorState::Running, instance, Requests::default(), cx).map(drop)
+    }
+
     /// The history has the order of the messages, so none waits in the inbox.
     fn apply(&mut self, now: Now, incoming: Incoming, cx: &mut StoreCx<'_>) -> Result<ReactionOutcome> {
         let key = incoming.instance_key();
@@ -264,7 +315,7 @@ impl Rerun<'_> {
                 let Some(message) = history.entries[nth].received.event_message(&history.tenant_id) else {
                     return Ok(None);
                 };
-                match correlated(self.definition, &message, 0, nth as u64 + 1, GAS_MAX_DEFAULT) {
+                match correlated(self.definition, &message, 0, nth as u64 + 1, self.sagas.settings.gas_max) {
                     Ok(Some(happened)) if happened.correlation == history.correlation => {
                         self.apply(now, Incoming::Happened(Box::new(happened)), cx)
                     }
@@ -318,11 +369,9 @@ impl Rerun<'_> {
         let saga = SagaRef { saga: saga.clone(), correlation: correlation.clone(), work: work.name };
         let work = WorkRef { tenant: tenant_id.clone(), saga, work_id: work.id };
         let ended = WorkEnded {
-            in_doubt: event["in_doubt"] == true,
-            earlier_definition: event["earlier_definition"] == true,
             // A refused compensation is in a history only if an operator replayed it.
             by_operator: Some(ByOperator::Replayed),
-            ..WorkEnded::new(work, outcome, event["payload"].clone())
+            ..WorkEnded::recorded(work, outcome, event)
         };
         self.apply(now, Incoming::WorkEnded(Box::new(ended)), cx).map(Some)
     }

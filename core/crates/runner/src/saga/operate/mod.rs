@@ -136,6 +136,10 @@ pub struct InstanceAfterCommand {
     pub released: usize,
     /// The names of the work items and timers that a restart requests first.
     pub asks: Vec<Name>,
+    /// The outcomes, events and signals that a restart from a step keeps.
+    pub keeps: Vec<String>,
+    /// What a restart may do twice, or leaves out.
+    pub leftovers: Vec<restart::Leftover>,
 }
 
 /// What a command has done, now or earlier.

@@ -1,26 +1,40 @@
-//! Restart: an operator starts a finished instance again with its first event.
+//! Restart: an operator starts a finished instance again, with its first event or from one of its steps (`from_step`).
 //!
 //! ```text
 //! Completed, Compensated, Killed ── restart, by an operator ─► Running, with the current definition
 //! ```
 //!
 //! Earlier work stays as it is: nothing is compensated, and late results are ignored. New work items get new ids. So
-//! services carry them out, and do not take them for the earlier ones. Events after the first one are not applied
-//! again.
+//! services carry them out, and do not take them for the earlier ones. Later events are not applied again. The response lists
+//! what that does twice or leaves out (`leftovers`).
 //!
 //! - INV-SAGA-9: the work items of a restarted instance have other ids than the work items before the restart.
 
+mod from_step;
+mod leftovers;
+mod past;
+
+pub use from_step::{FromStep, StepRequest, StepRequestError};
+pub use leftovers::Leftover;
+
 use super::CommandResult;
-use crate::saga::history::Received;
+use crate::saga::history::{self, Received};
 use crate::saga::holds::Decision;
+use crate::saga::keys::Source;
+use crate::saga::message::source_of;
 use crate::saga::registry::{faults, marks};
-use crate::saga::store::{PriorState, responses};
+use crate::saga::store::{PriorState, erase, responses};
 use crate::saga::transition::{NotApplied, Transition};
-use crate::saga::{Instance, InstanceEvent, Owned, Sagas, keys, removals};
+use crate::saga::{Instance, InstanceEvent, InstanceKey, Owned, Sagas, keys, removals};
 use cloudlysis_delivery::retention::{self, FinishedKind};
 use cloudlysis_machine::operator::{Operated, Reason, Refusal, conflict};
 use cloudlysis_machine::wire::id::{EntityId, Name, TenantId};
-use cloudlysis_machine::{Now, Result, StoreCx, Table, Wall};
+use cloudlysis_machine::{Now, ReadTxn, Result, StoreCx, Table};
+use past::Past;
+use std::ops::ControlFlow;
+
+/// The verb in a history.
+pub(super) const RESTART: &str = "restart";
 
 /// A command to restart an instance.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,23 +51,59 @@ pub struct Restart {
 }
 
 impl Restart {
-    /// Checks that the instance can be restarted with this event. Returns when it finished. `name` is for the refusal.
-    fn check(&self, name: &str, instance: &Instance, happened: &InstanceEvent) -> Operated<Wall> {
+    const fn subject(&self) -> InstanceKey<'_> {
+        (&self.tenant, &self.saga, &self.correlation)
+    }
+
+    /// The instance, as messages name it.
+    fn what(&self) -> String {
+        format!("instance `{}` of saga `{}`", self.correlation, self.saga)
+    }
+
+    /// Checks that the instance with this key can be restarted in any way.
+    fn check(&self, key: &[u8], instance: &Instance, txn: &dyn ReadTxn) -> Operated<()> {
+        let what = self.what();
         if instance.restarts != self.restarts {
-            return conflict(format!("{name} was already restarted {} times", instance.restarts));
+            return conflict(format!("{what} was already restarted {} times", instance.restarts));
         }
         if !instance.status.is_final() {
-            return conflict(format!("{name} has not finished: cancel or kill it first"));
+            return conflict(format!("{what} has not finished: cancel or kill it first"));
         }
-        let Some(ended_at) = instance.ended_at else {
+        if instance.ended_at.is_none() {
             return conflict(format!(
-                "{name} finished under an earlier release, which did not record the time"
+                "{what} finished under an earlier release, which did not record the time"
             ));
-        };
-        if instance.began_with.as_ref().is_none_or(|began| began.cause != happened.cause) {
-            return conflict(format!("{name} did not start with `{}`", happened.cause));
         }
-        Ok(ended_at)
+        if Owned::Holds.exist(key, txn)? {
+            return conflict(format!("a recovery holds {what}: resume or kill it first"));
+        }
+        if !instance.inbox.is_empty() {
+            return conflict(format!("{what} still applies the messages that have waited: try again"));
+        }
+        Ok(())
+    }
+
+    /// An instance loses the data of an erased aggregate only some time after its end. A restart must not use it meanwhile.
+    fn check_not_erased(&self, sources: impl IntoIterator<Item = Source>, txn: &dyn ReadTxn) -> Operated<()> {
+        for source in sources {
+            if erase::erased_at(&self.tenant, &source, txn)?.is_some() {
+                let (aggregate, id) = source;
+                return conflict(format!("{} has data of {aggregate} `{id}`, which is erased", self.what()));
+            }
+        }
+        Ok(())
+    }
+
+    /// The response, without the requests. `restarted` is the instance after its first reaction, which is not recorded yet.
+    fn result(&self, finished: &Instance, restarted: &Instance, leftovers: Vec<Leftover>) -> CommandResult {
+        let shown = if self.dry_run { finished } else { restarted };
+        let mut result = CommandResult::new(!self.dry_run).with(shown, Decision::default());
+
+        let works = restarted.unrecorded.iter().map(|request| &request.work.name);
+        let timers = restarted.timers.iter().map(|timer| &timer.name);
+        result.operated.asks = works.chain(timers).cloned().collect();
+        result.operated.leftovers = leftovers;
+        result
     }
 }
 
@@ -83,23 +133,17 @@ impl Sagas {
         cx: &mut StoreCx<'_>,
     ) -> Operated<CommandResult> {
         let Restart { tenant, saga, correlation, restarts, dry_run, .. } = restart;
-        let what = format!("instance `{correlation}` of saga `{saga}`");
+        let what = restart.what();
         let key = keys::saga(tenant, saga, correlation);
-        let Some(finished) = self.instances.load(&key, cx.txn())? else {
-            return Err(Refusal::NotFound { what }.into());
+        let finished = match self.load_for_restart(restart, &key, cx.txn())? {
+            ControlFlow::Continue(finished) => finished,
+            ControlFlow::Break(unchanged) => return Ok(unchanged),
         };
 
-        // The request is repeated: this restart was already made.
-        if finished.restarts == restarts + 1 {
-            return Ok(CommandResult::new(false).with(&finished, Decision::default()));
+        if finished.began_with.as_ref().is_none_or(|began| began.cause != happened.cause) {
+            return conflict(format!("{what} did not start with `{}`", happened.cause));
         }
-        let ended_at = restart.check(&what, &finished, happened)?;
-        if Owned::Holds.exist(&key, cx.txn())? {
-            return conflict(format!("a recovery holds {what}: resume or kill it first"));
-        }
-        if !finished.inbox.is_empty() {
-            return conflict(format!("{what} still applies the messages that have waited: try again"));
-        }
+        restart.check_not_erased(source_of(&happened.trigger, &happened.event), cx.txn())?;
         let definition = self.definitions.require_current(saga)?.clone();
 
         // If the store was lost, it may have restarted the instance before. So the instance is still being rebuilt.
@@ -125,24 +169,16 @@ impl Sagas {
             Err(error) => return Err(Refusal::CannotStart { what, error: error.into_cause()?.detail }.into()),
         };
 
-        let shown = if *dry_run { &finished } else { &instance };
-        let mut result = CommandResult::new(!dry_run).with(shown, Decision::default());
-        let works = instance.works.iter().map(|work| work.name.clone());
-        result.operated.asks = works.chain(instance.timers.iter().map(|timer| timer.name.clone())).collect();
+        // This restart is never refused for what it repeats, because that is its purpose.
+        let history = history::read(cx.txn(), restart.subject(), &finished)?;
+        let leftovers = Past::of(&history, &finished).leftovers(0, &|_| true, cx.txn())?;
+
+        let mut result = restart.result(&finished, &instance, leftovers);
         if *dry_run {
             return Ok(result);
         }
 
-        // The instance leaves the index of finished rows, and is stored like a new one.
-        cx.mark(marks::SAGA_RESTARTED);
-        responses::remember_all((tenant, saga, correlation), &finished, cx)?;
-        if let Some(erased) = finished.erasure.as_ref().filter(|_| finished.has_failed_as_removal()) {
-            removals::record_failure(now.wall, (tenant, saga, correlation), erased, cx);
-        }
-        if let Some(erased) = &instance.erasure {
-            self.instances.add_removal((tenant, saga, correlation), erased, cx);
-        }
-        cx.delete(Table::Ended, &retention::finished(FinishedKind::Instance, ended_at, &key));
+        self.end_retention(&transition, &finished, &instance, cx)?;
         // Injected fault: the marker of the cause is not stored.
         if !self.settings.faults.has(faults::SAGA_RESTART_OMITS_CAUSE) {
             transition.remember_cause(&instance, cx);
@@ -150,5 +186,45 @@ impl Sagas {
         transition.record(&mut instance, Received::message(trigger, event), cx);
         result.asked = self.write(now, &transition, PriorState::Missing, instance, requests, cx)?;
         Ok(result)
+    }
+
+    /// Loads an instance that can be restarted. If this restart was already made, it breaks with the response.
+    fn load_for_restart(
+        &mut self,
+        restart: &Restart,
+        key: &[u8],
+        txn: &dyn ReadTxn,
+    ) -> Operated<ControlFlow<CommandResult, Instance>> {
+        let instance =
+            self.instances.load(key, txn)?.ok_or_else(|| Refusal::NotFound { what: restart.what() })?;
+        if instance.restarts.checked_sub(1) == Some(restart.restarts) {
+            return Ok(ControlFlow::Break(CommandResult::new(false).with(&instance, Decision::default())));
+        }
+
+        restart.check(key, &instance, txn)?;
+        Ok(ControlFlow::Continue(instance))
+    }
+
+    /// The instance leaves the index of finished rows, so that it can be stored like a new one.
+    fn end_retention(
+        &mut self,
+        transition: &Transition<'_>,
+        finished: &Instance,
+        restarted: &Instance,
+        cx: &mut StoreCx<'_>,
+    ) -> Result<()> {
+        cx.mark(marks::SAGA_RESTARTED);
+        responses::remember_all(transition.subject(), finished, cx)?;
+
+        if let Some(erased) = finished.erasure.as_ref().filter(|_| finished.has_failed_as_removal()) {
+            removals::record_failure(transition.now.wall, transition.subject(), erased, cx);
+        }
+        if let Some(erased) = &restarted.erasure {
+            self.instances.add_removal(transition.subject(), erased, cx);
+        }
+        if let Some(ended_at) = finished.ended_at {
+            cx.delete(Table::Ended, &retention::finished(FinishedKind::Instance, ended_at, transition.key));
+        }
+        Ok(())
     }
 }

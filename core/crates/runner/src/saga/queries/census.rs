@@ -289,7 +289,7 @@ impl<'a> Finder<'a> {
 
     fn open_effects(&mut self) -> Result<()> {
         self.effects(Table::EffectOpen, |_, effect| Some(effect))?;
-        // A job can have two entries.
+        // A job can have several entries.
         self.effects(Table::Job, |key, effect| job::is_due_key(key).then_some(effect))
     }
 

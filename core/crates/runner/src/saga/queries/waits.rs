@@ -7,10 +7,10 @@
 use super::explain::OVERDUE_MS;
 use super::{Remedy, RemedyAction, WaitCause, WaitsFor};
 use crate::saga::holds::{self, Hold};
-use crate::saga::instance::Instance;
+use crate::saga::instance::{INSTANCES, Instance};
 use crate::saga::{InstanceKey, history, keys};
 use cloudlysis_consumer::dead_letters::{DeadLetterKey, DeadLetters};
-use cloudlysis_delivery::effect::job::JobStatus;
+use cloudlysis_delivery::effect::job::{JobStatus, slot_holder};
 use cloudlysis_delivery::effect::{self, CallDelay, CallDelays, LedgerRow, Phase};
 use cloudlysis_delivery::outbox::{Body, Entry, Origin, SendDelays, Target, lane_of_instance, lanes_of_rows};
 use cloudlysis_machine::wire::id::{CommandId, Name, TenantId};
@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 /// The most holds that are shown for one instance.
 const HOLDS_SHOWN_MAX: usize = 16;
+/// The most instances that are searched for a dead letter, for each child.
+const DESCENDANTS_READ_MAX: usize = 100;
 
 /// Why calls and commands are delayed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -173,10 +175,20 @@ fn wait_of(
         }
 
         WaitsFor::Work { name, command_id, child, effect: _, compensates: _ } => {
-            let wait = match effect::queries::show(txn, tenant, command_id)? {
-                _ if child.is_some() => Wait::new(WaitCause::ChildSaga),
-                Some(row) => of_effect(tenant, command_id, row, &delays.calls),
-                None => {
+            let wait = match (child, effect::queries::show(txn, tenant, command_id)?) {
+                (Some(child), _) => of_child(txn, (tenant, &child.saga, &child.id))?,
+                (None, Some(row)) => match row.job_status() {
+                    Some(JobStatus::WaitingForSlot) => {
+                        let holder = slot_holder(txn, tenant, &row)?;
+                        let error =
+                            holder.map(|holder| format!("it waits for a slot, and the job {holder} has one"));
+                        Wait { error, ..of_effect(tenant, command_id, row, &delays.calls) }
+                    }
+                    Some(JobStatus::Queued | JobStatus::Leased { .. } | JobStatus::Backoff) | None => {
+                        of_effect(tenant, command_id, row, &delays.calls)
+                    }
+                },
+                (None, None) => {
                     let of_rows = delays.sends.lane_with_prefix(&lanes_of_rows(tenant, command_id));
                     of_send(
                         tenant,
@@ -201,6 +213,32 @@ fn wait_of(
 
         WaitsFor::Event { .. } | WaitsFor::Signal { .. } | WaitsFor::Schedule { .. } => return Ok(None),
     }))
+}
+
+/// Names a dead letter that blocks the child, or one of its own children.
+fn of_child(txn: &dyn ReadTxn, (tenant, saga, id): InstanceKey<'_>) -> Result<Wait> {
+    let mut pending = vec![(saga.clone(), id.clone())];
+    for _ in 0..DESCENDANTS_READ_MAX {
+        let Some((saga, id)) = pending.pop() else { break };
+        let lane = DeadLetterKey::lane(&lane_of_instance(tenant, &saga, &id));
+        for key in DeadLetterKey::instance(tenant, &saga, &id).into_iter().chain([lane]) {
+            if let Some(blocked) = DeadLetters::find(txn, &key)? {
+                let error = Some(format!("the child saga {saga} {id} is blocked by a dead letter"));
+                let dead_letter = Some(key.display());
+                return Ok(Wait {
+                    error,
+                    dead_letter,
+                    since: Some(blocked.since),
+                    ..Wait::new(WaitCause::ChildSaga)
+                });
+            }
+        }
+
+        let instance = INSTANCES.get(txn, &keys::saga(tenant, &saga, &id))?;
+        let children = instance.iter().flat_map(Instance::in_flight).filter_map(|work| work.child.as_ref());
+        pending.extend(children.map(|child| (child.saga.clone(), child.id.clone())));
+    }
+    Ok(Wait::new(WaitCause::ChildSaga))
 }
 
 /// A result that an operator has discarded is gone, so the instance cannot react to it again.
@@ -326,6 +364,14 @@ pub(super) fn of_effect(tenant: &TenantId, id: &CommandId, row: LedgerRow, delay
                 ..known
             }
         }
+        Phase::Open if row.job_status() == Some(JobStatus::WaitingForSlot) => {
+            Wait { cause: WaitCause::Throttled, error: Some("it waits for a slot".to_owned()), ..known }
+        }
+        Phase::Open if row.job_status() == Some(JobStatus::Queued) && delays.is_paced(&row.effect) => Wait {
+            cause: WaitCause::Throttled,
+            error: Some("it waits for the rate in `limits`".to_owned()),
+            ..known
+        },
         Phase::Open | Phase::Started { .. } => {
             let delay = delays.of(tenant, id, &row.effect).filter(|_| row.job.is_none());
             let mut wait = with_delay(&row, delay, known);

@@ -85,7 +85,7 @@ impl Sagas {
         timer.postponed = Some(Postponed { from: timer.first_due(), times });
         timer.due = timer.due.max(until);
 
-        instance.record(now, key, Received::Postponed { timer: name.clone(), until }, cx);
+        instance.record(now, key, Received::Postponed { timer: name.clone(), until }, "", cx);
         self.write_inbox(key, instance, cx)
     }
 }

@@ -160,14 +160,18 @@ impl Sagas {
             self.definitions.started_by(happened).is_some() && !finished.has_received_start(cause);
         // Injected fault: a new start event is ignored without a report.
         if !is_new_start || self.settings.faults.has(faults::SAGA_HIDES_IGNORED_START) {
+            if !finished.has_received_start(cause) && finished.note_missed(trigger) {
+                self.instances.put(key, &finished, cx)?;
+            }
             return ignore(marks::SAGA_ABSORBED, cx);
         }
 
         cx.mark(marks::SAGA_ABSORBED);
         finished.starts.remember(cause);
+        finished.note_missed(trigger);
         removals::record_lost_start(now.wall, happened, cx);
         let ignored = finished.ignore_start(happened);
-        finished.record(now, key, Received::message(trigger, event), cx);
+        finished.record(now, key, Received::message(trigger, event), cause, cx);
 
         happened.add_sources_to(&mut finished.sources);
         self.instances.store_sources(happened.subject(), &mut finished, cx)?;

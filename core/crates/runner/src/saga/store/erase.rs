@@ -117,6 +117,7 @@ impl Instance {
             unrecorded: _,
             // These have only ids, positions and times, and what operators have written.
             starts: _,
+            missed: _,
             definition: _,
             began_at: _,
             began_with: _,

@@ -219,7 +219,9 @@ pub(super) fn a_killed_instance_waits_for_nothing_and_ignores_all_messages() {
     assert_eq!(harness.turn([kill()]), ["killed"], "asking again changes nothing");
     let late = [timers::fired(&ring), happened("alarm", "o-1", "order_confirmed", "2")];
     assert_eq!(harness.turn(late), NOTHING, "INV-SAGA-2");
-    assert_eq!(timers::instance(&harness), killed);
+    let mut after = timers::instance(&harness);
+    assert_eq!(after.missed.drain(..).count(), 1, "it notes the event for a restart");
+    assert_eq!(after, killed);
     for verb in [pause(), Verb::Resume, Verb::Cancel { reason: reason() }] {
         let output = harness.turn([operation("alarm", "o-1", verb)]);
         assert_eq!(output, ["refused: instance `o-1` of saga `alarm` has finished and cannot be changed"]);

@@ -45,11 +45,10 @@ fn migrate_checkout(harness: &Harness<TestMachine>, change: &dyn Fn(&str) -> Str
 #[test]
 fn a_step_that_the_instance_still_needs_must_keep_its_name() {
     let renamed = |text: &str| {
-        text.replace("- name: reserve\n", "- name: hold\n")
+        text.replace("command: stock.reserve\n", "command: stock.reserve\n      name: hold\n")
             .replace("  reserve.", "  hold.")
-            .replace("  reserve:", "  hold:")
     };
-    let not_undone = |text: &str| text.split("compensation:").next().unwrap_or_default().to_owned();
+    let not_undone = |text: &str| text.replace("undo:", "# undo:");
     let comment = |text: &str| text.replace("qty: = event.payload.qty }", "qty: = event.payload.qty + 0 }");
     let mut harness = super::harness();
     harness.turn([placed("o-1")]);
@@ -67,7 +66,7 @@ fn a_step_that_the_instance_still_needs_must_keep_its_name() {
 
 #[test]
 fn a_step_that_was_refused_may_be_renamed() {
-    let text = |text: &str| text.replace("  charge:\n    work:", "  receipt:\n    work:");
+    let text = |text: &str| text.replace("undo: { name: refund", "# undo: { name: refund");
     let mut harness = super::harness();
     harness.turn([placed("o-1")]);
     end(&mut harness, "o-1", "reserve", true);

@@ -13,6 +13,7 @@ mod native;
 mod past;
 mod properties;
 mod restart;
+mod restart_from_step;
 mod script;
 mod standstill;
 mod starts;
@@ -55,6 +56,11 @@ pub(crate) const MUTATION_TESTS: MutationTests = &[
     (faults::MIGRATE_RUNS_AGAIN, meanings::each_part_of_migrate_runs_once),
     (faults::SAGA_RESTART_REPEATS, restart::a_restarted_instance_requests_new_work),
     (faults::SAGA_RESTART_OMITS_CAUSE, restart::a_restarted_instance_is_listed_as_open),
+    (faults::SAGA_RESTART_KEEPS_UNDONE, restart_from_step::a_refunded_instance_restarts_only_at_its_charge),
+    (
+        faults::SAGA_RESTART_IGNORES_LEFTOVERS,
+        restart_from_step::unseen_events_and_overdue_timers_must_be_named,
+    ),
     (faults::SAGA_HIDES_IGNORED_START, starts::a_new_start_event_for_a_finished_instance_is_reported_once),
     (faults::SAGA_RUNS_SHARE_IDS, starts::each_run_has_its_own_ids_whenever_the_earlier_ones_finish),
     (faults::SAGA_NAMES_BY_CAUSE, steps::a_step_has_the_same_id_for_every_cause),
@@ -130,6 +136,7 @@ enum Input {
     Fired(Box<TimerFired>),
     Undoing(Box<CompensationStep>),
     Restarted(Box<Restart>, Box<InstanceEvent>),
+    RestartedFrom(Box<Restart>, Box<crate::saga::FromStep>),
     Operation(Box<Operation>),
     InboxDue(Vec<u8>),
     Tick(Tick),
@@ -205,6 +212,11 @@ impl TestMachine {
             }
             Input::Restarted(restart, with) => {
                 let commanded = response_of(self.0.restart(now, &restart, &with, cx))?;
+                emit_result(commanded, cx);
+                return Ok(());
+            }
+            Input::RestartedFrom(restart, from) => {
+                let commanded = response_of(self.0.restart_from_step(now, &restart, &from, cx))?;
                 emit_result(commanded, cx);
                 return Ok(());
             }
@@ -433,6 +445,7 @@ fn ended(saga: &str, order: &str, work: &Work, done: bool) -> Input {
         outcome,
         in_doubt: false,
         earlier_definition: false,
+        body_lost: false,
         payload,
         timestamp: None,
         stored_at: None,

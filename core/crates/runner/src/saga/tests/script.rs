@@ -123,7 +123,11 @@ pub(super) fn a_finished_instance_ignores_every_later_event() {
     let finished = checkout(&harness, "o-1");
     assert_eq!(finished.status, Status::Compensated);
     assert_eq!(harness.turn([placed("o-1"), cancelled("o-1")]), NOTHING, "INV-SAGA-2");
-    assert_eq!((checkout(&harness, "o-1"), harness.mark_count(marks::SAGA_ABSORBED)), (finished, 2));
+
+    let mut after = checkout(&harness, "o-1");
+    let missed = Vec::from_iter(after.missed.drain(..).map(|trigger| trigger.to_string()));
+    assert_eq!(missed, ["order.order_cancelled"]);
+    assert_eq!((after, harness.mark_count(marks::SAGA_ABSORBED)), (finished, 2));
 }
 
 #[test]

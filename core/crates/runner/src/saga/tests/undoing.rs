@@ -13,6 +13,7 @@ fn by_operator(input: Input, decide: impl Fn(Incoming) -> Option<Incoming>) -> I
         other @ (Input::Happened(_)
         | Input::Fired(_)
         | Input::Restarted(..)
+        | Input::RestartedFrom(..)
         | Input::Operation(_)
         | Input::InboxDue(_)
         | Input::Tick(_)) => panic!("{other:?}"),

@@ -137,7 +137,7 @@ impl<'s> Transition<'s> {
 
     /// Stages its entry in the history.
     pub(crate) fn record(&self, instance: &mut Instance, received: Received<'_>, cx: &mut StoreCx<'_>) {
-        instance.record(self.now, self.key, received, cx);
+        instance.record(self.now, self.key, received, self.cause, cx);
     }
 
     /// The id of the next request of a step. `at` is its position among the requests of this reaction.

@@ -200,6 +200,19 @@ fn readers_see_everything_that_was_committed_before_they_began() {
     assert_eq!(snapshots.read(|txn| rows(txn).len()), Ok(1), "nobody waits for what is there");
 }
 
+#[tokio::test]
+async fn a_busy_writer_makes_a_read_fail_and_a_query_lag() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut store = open(dir.path());
+    let snapshots = store.snapshots();
+    let mut writer = store.writer(Commits::Journaled);
+    put(&mut writer, 1, 10).expect("committed");
+
+    let snapshots = snapshots.after_wait(std::time::Duration::ZERO).await;
+    assert_eq!(snapshots.read(|txn| rows(txn).len()), Err(StoreError::Busy));
+    assert_eq!(snapshots.read_for_query(|txn| rows(txn).len()), Ok(0));
+}
+
 #[test]
 fn a_reader_of_the_last_checkpoint_causes_no_other_one() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -8,6 +8,7 @@ use crate::admin::fields;
 use crate::admin::messages::PageRequest;
 use crate::admin::messages::batches::{EffectsFilter, InstanceId, StartBody, StartForEffects, StartForSagas};
 use crate::admin::messages::sagas::InstancesQuery;
+use crate::admin::restart::from_step;
 use crate::admin::sagas::Sagas;
 use cloudlysis_core::CollectTree;
 use cloudlysis_core::batch::select::Selection;
@@ -197,11 +198,13 @@ impl<F: Serialize, I: Serialize> StartBody<F, I> {
     }
 
     fn action(&self, name: ActionName) -> Result<Action, AdminError> {
-        let arguments: [(&str, bool, &[ActionName]); 4] = [
+        let arguments: [(&str, bool, &[ActionName]); 6] = [
             ("signal", self.signal.is_some(), &[ActionName::Signal]),
             ("payload", self.payload.is_some(), &[ActionName::Signal, ActionName::Settle]),
             ("outcome", self.outcome.is_some(), &[ActionName::Settle]),
             ("may_repeat", self.may_repeat, &[ActionName::Retry]),
+            ("from", self.from.is_some(), &[ActionName::Restart]),
+            ("despite", !self.despite.is_empty(), &[ActionName::Restart]),
         ];
         let foreign = arguments.iter().find(|(_, is_given, actions)| *is_given && !actions.contains(&name));
         if let Some((field, ..)) = foreign {
@@ -215,7 +218,9 @@ impl<F: Serialize, I: Serialize> StartBody<F, I> {
             ActionName::Kill => Action::Kill,
             ActionName::Migrate => Action::Migrate,
             ActionName::RetryStuck => Action::RetryStuck,
-            ActionName::Restart => Action::Restart,
+            ActionName::Restart => {
+                from_step(self.from.as_deref(), &self.despite)?.map_or(Action::Restart, Action::RestartFrom)
+            }
             ActionName::Signal => Action::Signal {
                 signal: fields::name("signal", self.signal.as_deref().unwrap_or_default())?,
                 payload: self.payload_or(Value::Null)?,

@@ -32,7 +32,7 @@ impl Pace {
     pub(super) fn waits_for_workers(&mut self, open: u64, next: Option<&(Wall, JobStatus)>) -> bool {
         let time = match next {
             Some((_, JobStatus::Leased { .. })) => FINISH_WITHIN,
-            Some((_, JobStatus::Queued | JobStatus::Backoff)) => TAKE_WITHIN,
+            Some((_, JobStatus::WaitingForSlot | JobStatus::Queued | JobStatus::Backoff)) => TAKE_WITHIN,
             None => Duration::ZERO,
         };
         let jobs = (open, next.map(|(due, _)| *due));

@@ -77,6 +77,7 @@ fn wire_effect(ListedEffect { tenant, command_id, row }: ListedEffect) -> wire::
         since,
         called_at: _,
         in_doubt,
+        body_lost: _,
         last,
         intervention,
         failures: _,

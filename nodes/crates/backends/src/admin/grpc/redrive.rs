@@ -32,6 +32,8 @@ fn wire_selection(NamedSelection { id, selection }: NamedSelection) -> wire::Sel
         failed: selection.failed,
         given_back: selection.given_back,
         applied: selection.applied,
+        in_flight: selection.in_flight,
+        returned: selection.returned,
         superseded: selection.superseded,
         discarded: selection.discarded,
         by_hand: selection.by_hand,

@@ -8,7 +8,7 @@ use crate::admin::history::MigrationPreview;
 use crate::admin::messages::PageRequest;
 use crate::admin::messages::sagas::InstancesQuery;
 use crate::admin::replay::{ReplayReport, ReplayRequest};
-use crate::admin::restart::RestartRequest;
+use crate::admin::restart::{RestartRequest, from_step};
 use crate::admin::saga_list::ListItem;
 use crate::admin::sagas::{InstanceDetails, Key, Sagas};
 use crate::admin::signals::{Signal, StoredSignal};
@@ -18,7 +18,8 @@ use cloudlysis_core::dead_letters::Cause;
 use cloudlysis_core::operator::Reason;
 use cloudlysis_core::saga::queries::{EffectWaited, ListedInstance, Remedy, WaitingStart, WaitsFor};
 use cloudlysis_core::saga::{
-    ForcedEnd, InstanceAfterCommand, Intervention, Paused, PendingTimer, ReplayCounts, Verb, Work, WorkState,
+    ForcedEnd, InstanceAfterCommand, Intervention, Leftover, Paused, PendingTimer, ReplayCounts, Verb, Work,
+    WorkState,
 };
 use cloudlysis_core::wire::context::Context;
 use cloudlysis_process::admin_error::AdminError;
@@ -292,11 +293,19 @@ pub(super) async fn restart(
     sagas: &Sagas,
     request: wire::RestartSagaRequest,
 ) -> Result<wire::RestartSagaResponse, AdminError> {
-    let wire::RestartSagaRequest { key: saga_key, reason, restarts, dry_run } = request;
-    let request = RestartRequest { reason: fields::reason(&reason)?, restarts, dry_run };
-    let InstanceAfterCommand { status, changed, asks, .. } = sagas.restart(key(saga_key)?, request).await?;
+    let wire::RestartSagaRequest { key: saga_key, reason, restarts, dry_run, from, despite } = request;
+    let from = from_step(from.as_deref(), &despite)?;
+    let request = RestartRequest { reason: fields::reason(&reason)?, restarts, dry_run, from };
+
+    let InstanceAfterCommand { status, changed, asks, keeps, leftovers, .. } =
+        sagas.restart(key(saga_key)?, request).await?;
     let asks = asks.iter().map(ToString::to_string).collect();
-    Ok(wire::RestartSagaResponse { status: status.to_owned(), changed, asks })
+    let leftovers = leftovers.into_iter().map(wire_leftover).collect();
+    Ok(wire::RestartSagaResponse { status: status.to_owned(), changed, asks, keeps, leftovers })
+}
+
+fn wire_leftover(Leftover { name, detail, accepted }: Leftover) -> wire::Leftover {
+    wire::Leftover { name, detail, accepted }
 }
 
 pub(super) async fn replay(

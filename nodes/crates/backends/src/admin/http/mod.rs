@@ -79,7 +79,7 @@
 //! GET  /admin/runner/sagas/SAGA/ID/timeline          the same for people, with the failed attempts of its effects
 //! GET  /admin/runner/sagas/SAGA/ID/migration         what a migration would mean
 //! POST /admin/runner/sagas/SAGA/ID/signals/SIGNAL    store a signal: {"payload"?}; safe to retry with an Idempotency-Key
-//! POST /admin/runner/sagas/SAGA/ID/restart           restart a finished instance: {"reason", "restarts"?, "dry_run"?}
+//! POST /admin/runner/sagas/SAGA/ID/restart           restart a finished instance: {"reason", "restarts"?, "dry_run"?, "from"?, "despite"?}
 //! POST /admin/runner/sagas/SAGA/ID/VERB              VERB is pause, resume, cancel, kill or migrate
 //!                                                    {"reason", "force"?, "earlier_runs"?}; for resume {"keep_hold"?}
 //! POST /admin/runner/replays/SAGA                    replay earlier events for a saga, a limited number per request:

@@ -10,7 +10,7 @@ use crate::admin::messages::sagas::{
     StoredSignal, Timeline, Totals,
 };
 use crate::admin::replay::ReplayRequest;
-use crate::admin::restart::RestartRequest;
+use crate::admin::restart::{RestartRequest, from_step};
 use crate::admin::sagas::{InstanceDetails, Key, Sagas};
 use crate::admin::signals::Signal;
 use crate::admin::verbs::{Object, Operation};
@@ -153,11 +153,13 @@ pub(super) async fn post_verb(sagas: Sagas, request: Request) -> Result<Sorted<C
 
 pub(super) async fn restart(sagas: Sagas, request: Request) -> Result<Sorted<RestartedInstance>, AdminError> {
     let key = key(&request)?;
-    let RestartBody { reason, restarts, dry_run } = request.body()?;
-    let restart = RestartRequest { reason: fields::reason(&reason)?, restarts, dry_run };
+    let RestartBody { reason, restarts, dry_run, from, despite } = request.body()?;
+    let from = from_step(from.as_deref(), &despite)?;
+    let restart = RestartRequest { reason: fields::reason(&reason)?, restarts, dry_run, from };
 
-    let InstanceAfterCommand { status, paused, changed, asks, .. } = sagas.restart(key, restart).await?;
-    Ok(Sorted(RestartedInstance { status: status.into(), paused, changed, asks }))
+    let InstanceAfterCommand { status, paused, changed, asks, keeps, leftovers, .. } =
+        sagas.restart(key, restart).await?;
+    Ok(Sorted(RestartedInstance { status: status.into(), paused, changed, asks, keeps, leftovers }))
 }
 
 pub(super) async fn replay(sagas: Sagas, request: Request) -> Result<Json<ReplayReport>, AdminError> {

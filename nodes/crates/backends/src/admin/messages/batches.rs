@@ -34,6 +34,12 @@ pub struct StartBody<F, I> {
     /// For `retry`.
     #[serde(default)]
     pub may_repeat: bool,
+    /// For `restart`: the step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// With `from`: the names of the leftovers that are accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub despite: Vec<String>,
 }
 
 pub type StartForSagas = StartBody<InstancesQuery, InstanceId>;

@@ -13,7 +13,7 @@ use cloudlysis_core::dead_letters::BlockedKey;
 use cloudlysis_core::saga::queries::{
     InboxSummary, Order, StatusFilter, Wait, WaitCause, WaitingGroup, WaitingStart, WaitsFor,
 };
-use cloudlysis_core::saga::{Intervention, Parent, Paused, PendingTimer, Work};
+use cloudlysis_core::saga::{Intervention, Leftover, Parent, Paused, PendingTimer, Work};
 use cloudlysis_core::wire::id::{EntityId, Name, TenantId};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -255,6 +255,12 @@ pub struct RestartBody {
     pub restarts: Option<u32>,
     #[serde(default)]
     pub dry_run: bool,
+    /// A step, such as `send` or `think:30`. Without it, the instance restarts with its first event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// With `from`: the names of the leftovers that are accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub despite: Vec<String>,
 }
 
 /// The response to [`RestartBody`].
@@ -266,6 +272,12 @@ pub struct RestartedInstance {
     pub changed: bool,
     /// The names of the work items and timers that the instance requests first.
     pub asks: Vec<Name>,
+    /// With `from`: the outcomes, events and signals that it keeps.
+    #[serde(default)]
+    pub keeps: Vec<String>,
+    /// What it may do twice, or leaves out.
+    #[serde(default)]
+    pub leftovers: Vec<Leftover>,
 }
 
 /// Replays earlier events for a saga. The response is a [`ReplayReport`].

@@ -93,6 +93,7 @@ fn a_response_is_read_as_it_was_written() {
     let selection = json!({
         "selection": "s-1", "tenant_id": "acme", "reason": "why", "selected_at": 1, "state": "replaying",
         "per_second": 7, "keys": 9, "left": 4, "released": 3, "failed": 2, "given_back": 0, "applied": 5,
+        "in_flight": 0, "returned": 0,
         "superseded": 0, "discarded": 0, "by_hand": 1,
         "by_hand_first": [{ "tenant_id": "", "saga": "checkout", "correlation": "o-1", "work": "refund" }],
     });

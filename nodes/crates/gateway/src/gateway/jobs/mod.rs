@@ -9,6 +9,7 @@
 //!
 //! A take without a tenant is for all tenants. The gateway keeps no state of a job, so any gateway can get its reports.
 
+mod large_result;
 mod queues;
 
 pub(super) use queues::Queues;
@@ -113,6 +114,11 @@ struct Target {
 }
 
 impl Target {
+    async fn of(request: &mut Parts) -> Result<Self, Problem> {
+        let tenant = context::tenant(&request.headers)?;
+        Ok(Self { effect: input::path(request).await?, tenant })
+    }
+
     /// The access rules come first, so that they also hide which effects exist.
     fn permit<'i>(
         &self,
@@ -145,14 +151,14 @@ async fn read_parts<B: DeserializeOwned>(
     body: Body,
 ) -> Result<(Target, B), Problem> {
     let body = input::body(incoming.caller(), body, input::BODY_BYTES_MAX, PAYLOAD_BYTES_MAX).await?;
-    let tenant = context::tenant(&request.headers)?;
-    let effect = input::path(request).await?;
+    Ok((Target::of(request).await?, parse(&body)?))
+}
 
+fn parse<B: DeserializeOwned>(body: &[u8]) -> Result<B, Problem> {
     // Half of a surrogate pair must not make a job run again.
-    let repaired = str::from_utf8(&body).ok().map(repair::replace_incomplete_pairs);
-    let body = if body.is_empty() { b"{}" } else { repaired.as_ref().map_or(&*body, String::as_bytes) };
-    let body = body::object(body, "").map_err(|error| bad_request("invalid_body", error))?;
-    Ok((Target { effect, tenant }, body))
+    let repaired = str::from_utf8(body).ok().map(repair::replace_incomplete_pairs);
+    let body = if body.is_empty() { b"{}" } else { repaired.as_ref().map_or(body, String::as_bytes) };
+    body::object(body, "").map_err(|error| bad_request("invalid_body", error))
 }
 
 pub(super) async fn take(
@@ -264,11 +270,30 @@ pub(super) async fn heartbeat(incoming: &Incoming, request: Request) -> Result<R
 }
 
 pub(super) async fn complete(incoming: &Incoming, request: Request) -> Result<Response, Problem> {
-    let (target, CompleteBody { id, lease, result }) = read(incoming, request).await?;
-    let result = input::json_field("result", result.as_deref())?;
+    let (mut request, body) = request.into_parts();
+    let reservation = memory::REQUESTS.reservation(incoming.caller());
+    let body = input::beginning_of_body(reservation, body, input::BODY_BYTES_MAX + 1).await?;
+    let target = Target::of(&mut request).await?;
+    let (id, lease, result) = completion(&body)?;
 
     let response = report(incoming, &target, id, lease, Report::Complete(result)).await?;
     Ok(Json(json!({ "duplicate": response.duplicate })).into_response())
+}
+
+/// The id, the lease and the result. The runner fails a job whose result is too large, and needs only its size for that.
+fn completion(body: &[u8]) -> Result<(String, String, Vec<u8>), Problem> {
+    let too_large = || vec![b' '; PAYLOAD_BYTES_MAX + 1];
+    if body.len() > input::BODY_BYTES_MAX {
+        let (id, lease) =
+            large_result::id_and_lease(body).ok_or_else(|| input::body_too_large(PAYLOAD_BYTES_MAX))?;
+        return Ok((id, lease, too_large()));
+    }
+
+    let CompleteBody { id, lease, result } = parse(body)?;
+    if result.as_ref().is_some_and(|result| result.get().len() > PAYLOAD_BYTES_MAX) {
+        return Ok((id, lease, too_large()));
+    }
+    Ok((id, lease, input::json_field("result", result.as_deref())?))
 }
 
 pub(super) async fn fail(incoming: &Incoming, request: Request) -> Result<Response, Problem> {

@@ -51,7 +51,7 @@ pub(in crate::simulation) enum Id {
     Implied,
     /// One of the few texts that generated payloads contain too.
     Shared,
-    Written(ValueTemplate),
+    Written(Box<ValueTemplate>),
 }
 
 #[derive(Clone, Debug)]
@@ -118,7 +118,7 @@ fn read_client(
     let id = fields.optional("id").map(|node| {
         // Only for its error: an id must be text.
         reader.text(node);
-        Id::Written(read_template(node, &variables, Expected::Key, reader))
+        Id::Written(Box::new(read_template(node, &variables, Expected::Key, reader)))
     });
     let payload = fields
         .optional("payload")

@@ -31,17 +31,17 @@ fn mistakes_are_found_without_any_rule() {
         alone().with(SAGA, sold, &format!("  sell.accepted: {more}\n  more.accepted: {more}\n")),
         alone().with(SIMULATION, "status: 402", "status: 503"),
         shop()
-            .with(SAGA, "  charge:\n    work:", "  charge:\n    when: state.charge != null\n    work:")
+            .with(SAGA, "undo: { name: refund,", "undo: { if: state.charge != null, name: refund,")
             .with(SIMULATION, "services:\n  charge_card:\n", "allow: { repeated: [charge_card] }\nservices:\n  charge_card:\n    keys: ignored\n    faults: [answer_lost, refused]\n"),
         shop().with(SAGA, "  sell.accepted: { complete: true }\n", ""),
         shop().with(SAGA, "parcel.failed:", "signal.unused:"),
         shop().with(SAGA, "      charge: null\n", ""),
         shop().with(
             SAGA,
-            "order.order_cancelled: event.aggregate_id",
-            "order.order_cancelled: event.version",
+            "{ order: event.aggregate_id }",
+            "{ order: event.aggregate_id, order.order_cancelled: event.version }",
         ),
-        shop().with(SAGA, "name: sell, payload: { order: = state.order }", "name: sell"),
+        shop().with(SAGA, "id: = state.sku\n        payload: { order: = state.order }", "id: = state.sku"),
         shop().with("effects/charge_card.yaml", "[402, 422]", "[402, 409, 422]"),
         shop().with("effects/refund_card.yaml", "command.payload.cents", "command.payload.amount"),
         shop().with("projections/stock_level.yaml", "view.sold +", "view.gone +"),
@@ -66,7 +66,7 @@ fn mistakes_are_found_without_any_rule() {
 fn allow_switches_a_check_off() {
     let example = shop()
         .with(SAGA, "  sell.accepted: { complete: true }\n", "  receipt.failed: {}\n")
-        .with(SAGA, "  charge:\n    work:", "  receipt:\n    work:")
+        .with(SAGA, "undo: { name: refund", "# undo: { name: refund")
         .with(SIMULATION, "  ship_parcel:\n", "  ship_parcel:\n    keys: ignored\n");
     let all = ["waiting: [checkout]", "not_undone: [charge_card]", "repeated: [ship_parcel]"];
     let allowing = |entries: &[&str]| {

@@ -52,7 +52,11 @@ fn a_changed_saga_decides_differently() {
         shop().planted("forget-refund"),
         shop().with(SAGA, "cents: = state.cents, card", "cents: = state.cents + 1, card"),
         shop().with(SAGA, "charge: = string(event.payload.id)", "charge: = string(event.payload.reference)"),
-        shop().with(SAGA, "order.order_cancelled: event.aggregate_id", "order.order_cancelled: 'null'"),
+        shop().with(
+            SAGA,
+            "{ order: event.aggregate_id }",
+            "{ order: event.aggregate_id, order.order_cancelled: 'null' }",
+        ),
     ];
     let first_differences = changes.map(|changed| {
         let mut all = compare(&histories, &changed).into_iter().flat_map(|comparison| comparison.differences);

@@ -189,7 +189,11 @@ impl World<'_> {
                     let wait = retry_after_ms.map(|ms| format!(" and asks to wait {}", duration_text(ms)));
                     format!("FAULT: service {effect} returns {status}{}", wait.unwrap_or_default())
                 });
-                self.return_response(&call, Responded { status, body: Value::Null, retry_after_ms }, 1);
+                self.return_response(
+                    &call,
+                    Responded { retry_after_ms, ..Responded::new(status, Value::Null) },
+                    1,
+                );
             }
             RequestFault::RunnerCrash => {
                 self.receive(call);
@@ -221,7 +225,7 @@ impl World<'_> {
                 format!("service {effect} is called again, and returns 409: it still works on the first call")
             });
             let response =
-                Responded { status: 409, body: Value::Null, retry_after_ms: Some(until_ms - now_ms) };
+                Responded { retry_after_ms: Some(until_ms - now_ms), ..Responded::new(409, Value::Null) };
             return self.return_response(&call, response, 1);
         }
 

@@ -131,6 +131,7 @@ mod tests {
             at: Wall::from_ms(at_ms),
             received: Received::Message { trigger: Cow::Owned(trigger), event: Cow::Owned(event) },
             decided: Decided { work: Vec::new(), timers, status: "running".into() },
+            cause: None,
         }
     }
 

@@ -1,0 +1,1 @@
+"""A test with real processes, some of which are killed."""

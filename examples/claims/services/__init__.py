@@ -1,0 +1,1 @@
+"""The worker, the mocks and the demo."""

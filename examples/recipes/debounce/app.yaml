@@ -1,0 +1,2 @@
+app: debounce
+types: strict

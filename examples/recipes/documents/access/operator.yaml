@@ -1,0 +1,2 @@
+role: operator
+admin: [read, inspect, erase, clock.advance]

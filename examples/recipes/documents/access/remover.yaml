@@ -1,0 +1,2 @@
+role: remover
+jobs: [delete_file]

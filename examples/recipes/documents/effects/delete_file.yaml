@@ -1,0 +1,2 @@
+effect: delete_file
+worker: {}
