@@ -120,7 +120,9 @@ test("killed orders restart from a step, one or all, and keep their reservations
     await system.until("acme", `admin/runner/sagas/checkout/${id}`, "charge_card");
   }
   for (const verb of ["kill --saga checkout", "settle failed --effect charge_card"]) {
-    expect(system.shell(`cloudlysis batch ${verb} --tenant acme --reason down`), verb).toMatchObject({ status: 0 });
+    // An effect cannot be settled while one of its calls is in flight.
+    const run = () => system.shell(`cloudlysis batch ${verb} --tenant acme --reason down`);
+    await expect.poll(run, { message: verb, ...SLOWLY }).toMatchObject({ status: 0 });
   }
   system.payments = "working";
 
