@@ -5,6 +5,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use cloudlysis_bench::gateway::BenchGatewayArguments;
 use cloudlysis_bench::view::BenchViewArguments;
 use cloudlysis_io_nats::address::Address;
+use std::num::NonZeroU32;
 use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
@@ -64,6 +65,14 @@ pub struct BenchSagaArguments {
     /// How commands arrive, and what effects call.
     #[arg(long, value_enum, default_value = "builtin")]
     pub effects: BenchEffects,
+    /// Take the path of a client: the gateway, an API key, and `?wait=`. Effects call another process.
+    #[arg(long, conflicts_with = "effects")]
+    pub client: bool,
+    /// Sagas that start in each second; by default, as many as possible.
+    ///
+    /// If --concurrency sagas are running, the next one waits, and that counts as latency.
+    #[arg(long)]
+    pub rate: Option<NonZeroU32>,
     /// Total number of sagas.
     #[arg(long, default_value_t = 20_000)]
     pub count: usize,

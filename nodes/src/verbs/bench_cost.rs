@@ -2,13 +2,13 @@
 
 use super::bench_nodes::{
     common, connect, create_empty_streams, start_embedded_broker, start_gateway, wait_until_ready,
+    with_runner,
 };
 use super::bench_saga::begin_journal;
 use super::output::Table;
 use super::{VerbError, print};
-use axum::Router;
 use cloudlysis_backends::runner::Watcher;
-use cloudlysis_backends::upstream::{Local, Upstream};
+use cloudlysis_backends::upstream::Upstream;
 use cloudlysis_bench::child::Server;
 use cloudlysis_bench::cost::{self, Cost, Installation};
 use cloudlysis_bench::saga::Waiting;
@@ -53,8 +53,7 @@ pub(super) async fn run(cluster: Option<Address>, json: bool) -> Result<(), Verb
 
     let (aggregate, commands) = node::aggregate(&common, aggregate_store)?;
     let (projection, queries) = node::projection(&of_kind(NodeKind::Projection)?, view_store)?;
-    let router = Router::new().merge(projection.services.clone());
-    let upstream = Upstream::local(Local { commands, queries: Some(queries), router, replicas: None });
+    let upstream = Upstream::of_commands(commands.clone());
 
     let sagas = Waiting::default();
     let notified = sagas.clone();
@@ -63,17 +62,17 @@ pub(super) async fn run(cluster: Option<Address>, json: bool) -> Result<(), Verb
         Some(_) => (runner_store, Journal::Local(Commits::Journaled)),
         None => begin_journal(&common.broker, REPLICAS, runner_store).await?,
     };
-    let runner =
-        node::runner_with(&of_kind(NodeKind::Runner)?, runner_store, journal, upstream.clone(), watcher)?;
+    let runner = node::runner_with(&of_kind(NodeKind::Runner)?, runner_store, journal, upstream, watcher)?;
     for node in [&aggregate, &projection, &runner] {
         wait_until_ready(node).await?;
     }
 
+    let nodes = with_runner(commands, Some(queries), &runner);
     let (_stop, stopping) = watch::channel(false);
     let sync_count = embedded.as_ref().map(|embedded| embedded.sync_count());
     let broker_syncs = move || sync_count.as_ref().map_or(0, |count| count());
     let installation = Installation {
-        gateway: start_gateway(Arc::clone(&common.app), upstream, stopping).await?,
+        gateway: start_gateway(Arc::clone(&common.app), nodes, None, stopping).await?,
         broker: common.broker.clone(),
         sagas,
         stores: snapshots,

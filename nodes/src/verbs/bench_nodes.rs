@@ -2,8 +2,10 @@
 
 use super::VerbError;
 use cloudlysis_backends::admin::deployments::Deployments;
+use cloudlysis_backends::aggregate::Commands;
+use cloudlysis_backends::projection::Queries;
 use cloudlysis_backends::runner::OutboxHold;
-use cloudlysis_backends::upstream::Upstream;
+use cloudlysis_backends::upstream::{Local, Upstream};
 use cloudlysis_backends::versions::Versions;
 use cloudlysis_bench::saga::SagaBenchError;
 use cloudlysis_core::Outcome;
@@ -23,7 +25,7 @@ use cloudlysis_nats_server::server::Running;
 use cloudlysis_nats_server::server::options::SyncPolicy;
 use cloudlysis_process::placement::PartitionTenants;
 use cloudlysis_process::probes::{self, Probes};
-use cloudlysis_process::settings::{NodeKind, SettingSources, Settings};
+use cloudlysis_process::settings::{Key, NodeKind, SettingSources, Settings};
 use cloudlysis_process::token::Guard;
 use cloudlysis_serve::built_in;
 use cloudlysis_serve::gateway::listener_access;
@@ -100,13 +102,21 @@ pub(super) async fn wait_until_ready(node: &Node) -> Result<(), VerbError> {
     Ok(())
 }
 
-/// Starts a gateway in this process, and returns its URL.
+/// The nodes as the gateway calls them, now with the services of a runner.
+pub(super) fn with_runner(commands: Commands, queries: Option<Queries>, runner: &Node) -> Upstream {
+    Upstream::local(Local { commands, queries, router: runner.services.clone(), replicas: None })
+}
+
+/// Starts a gateway in this process, and returns its URL. With a grants file, it enforces the access rules.
 pub(super) async fn start_gateway(
     app: Arc<App>,
     nodes: Upstream,
+    grants: Option<&Path>,
     stopping: watch::Receiver<bool>,
 ) -> Result<String, VerbError> {
-    let settings = Settings::load(NodeKind::Gateway, &SettingSources::default())?;
+    let flags =
+        Vec::from_iter(grants.map(|file| (Key::AccessFile.name().to_owned(), file.display().to_string())));
+    let settings = Settings::load(NodeKind::Gateway, &SettingSources { flags, ..SettingSources::default() })?;
     let metrics = cloudlysis_process::telemetry::metrics(crate::cli::COMMIT)?;
     let gateway = Gateway::start(
         &settings,

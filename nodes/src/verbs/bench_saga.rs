@@ -2,6 +2,7 @@
 
 use super::bench_nodes::{
     common, connect, create_empty_streams, start_embedded_broker, start_gateway, wait_until_ready,
+    with_runner,
 };
 use super::{VerbError, print};
 use crate::cli::{BenchEffects, BenchJournal, BenchSagaArguments, Durability};
@@ -14,6 +15,7 @@ use cloudlysis_core::journal::Limits;
 use cloudlysis_core::journal::stream::{JournalName, Part};
 use cloudlysis_core::partitions::Origin;
 use cloudlysis_core::wire::stream::StreamCapacity;
+use cloudlysis_gateway::authentication::new_key;
 use cloudlysis_io_nats::client::JetStreamClient;
 use cloudlysis_io_nats::journal::{Journal, id_of};
 use cloudlysis_io_nats::leaders;
@@ -40,7 +42,8 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
         Durability::ProcessCrash => (SyncPolicy::Every(Duration::from_secs(120)), "process-crash"),
     };
     let (broker, embedded) = start_broker(&arguments, &data, sync).await?;
-    let service = match arguments.effects {
+    let effects = if arguments.client { BenchEffects::Http } else { arguments.effects };
+    let service = match effects {
         BenchEffects::Builtin => None,
         BenchEffects::Http => Some(Server::of(&["bench", "service"]).await?),
     };
@@ -64,12 +67,16 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
         BenchJournal::Stream => begin_journal(&common.broker, arguments.replicas, runner_store).await?,
     };
     leaders::move_streams(&common.broker).await;
-    let runner = node::runner_with(&of_runner, runner_store, journal, upstream.clone(), watcher)?;
+    let runner = node::runner_with(&of_runner, runner_store, journal, upstream, watcher)?;
     wait_until_ready(&aggregate).await?;
     wait_until_ready(&runner).await?;
 
     let dispatch = arguments.dispatch.get().as_str();
-    let load = Load { concurrency: arguments.concurrency.max(1), count: arguments.count.max(1) };
+    let load = Load {
+        concurrency: arguments.concurrency.max(1),
+        count: arguments.count.max(1),
+        rate: arguments.rate,
+    };
     // The durability of an external broker is not known.
     let conditions = match &embedded {
         Some(_) => Conditions { broker: "embedded broker".to_owned(), durability, dispatch },
@@ -78,12 +85,22 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
     let syncs = embedded.as_ref().map(Running::sync_count);
     let meters = meters(data, store_statistics, move || syncs.as_ref().map_or(0, |syncs| syncs()));
     let measure = async move |entry| saga::run(&entry, &waiting, load, &meters, conditions, &progress).await;
-    let statistics = match arguments.effects {
+    let statistics = match effects {
         BenchEffects::Builtin => measure(Entry::Aggregate(commands)).await,
         BenchEffects::Http => {
             let (_stop, stopping) = watch::channel(false);
-            let url = start_gateway(Arc::clone(&common.app), upstream, stopping).await?;
-            on_own_thread(|| measure(Entry::Gateway(url))).await.map_err(system_error("a thread"))?
+            let nodes = with_runner(commands, None, &runner);
+            let entry = if arguments.client {
+                let grants = temporary.path().join("grants.yaml");
+                let key = grant_new_key(&grants).map_err(system_error("a grants file"))?;
+                Entry::Client {
+                    url: start_gateway(Arc::clone(&common.app), nodes, Some(&grants), stopping).await?,
+                    key,
+                }
+            } else {
+                Entry::Gateway(start_gateway(Arc::clone(&common.app), nodes, None, stopping).await?)
+            };
+            on_own_thread(|| measure(entry)).await.map_err(system_error("a thread"))?
         }
     };
 
@@ -100,6 +117,14 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
         print(&statistics.text());
     }
     Ok(stopped.done()?)
+}
+
+/// Writes a grants file for a new API key, and returns that key.
+fn grant_new_key(file: &Path) -> std::io::Result<String> {
+    let (key, sha256) = new_key(&"shop".parse().expect("a name"));
+    let grants = "grants: [{ key: shop, roles: [shop], tenants: [acme] }]";
+    std::fs::write(file, format!("{grants}\nkeys: [{{ name: shop, sha256: '{sha256}' }}]\n"))?;
+    Ok(key)
 }
 
 /// Connects to the broker. If it is the embedded one, starts it first.

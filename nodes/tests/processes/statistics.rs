@@ -23,6 +23,7 @@ pub(crate) async fn bench_saga_prints_statistics(world: World) {
             "process-crash",
         ),
         (vec!["--broker", "embedded", "--effects", "http"], "power-loss"),
+        (vec!["--broker", "embedded", "--client", "--rate", "100"], "power-loss"),
         (vec!["--broker", &world.broker_url()], "as the broker's"),
     ] {
         let command = ["bench", "saga", "--concurrency", "4", "--count", "40", "--json"];

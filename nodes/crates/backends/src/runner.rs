@@ -6,12 +6,14 @@ mod hold;
 mod inspector;
 mod pages;
 mod progress;
+pub(crate) mod results;
 mod submit;
 mod tenants;
 
 pub use hold::{HOLD_MAX, OutboxHold};
 pub use inspector::Inspector;
 pub use progress::Progress;
+pub use results::ResultClient;
 
 use crate::jobs::{JobAdapter, JobClient};
 use crate::upstream::Upstream;
@@ -27,7 +29,7 @@ use cloudlysis_core::saga::Finished;
 use cloudlysis_core::saga::queries::Delays;
 use cloudlysis_core::wire::headers::NATS_MSG_ID;
 use cloudlysis_core::wire::response::publish_outcome;
-use cloudlysis_core::{Now, Outcome, Token};
+use cloudlysis_core::{Now, Outcome, ReadTxn, Token};
 use cloudlysis_io_nats::client::{ApiResponse, JetStreamClient, MessageSelector};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::connect::Connection;
@@ -42,6 +44,7 @@ use cloudlysis_process::partition::{Adapter, spawn_and_report};
 use cloudlysis_process::telemetry::message_spans::UnsettledSpans;
 use cloudlysis_process::telemetry::redeliveries::Redeliveries;
 use cloudlysis_process::telemetry::{self, attention, trace_headers, traces};
+use results::ResultWaits;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -201,6 +204,7 @@ pub struct RunnerAdapter {
     waiting: PendingRequests,
     jobs: JobAdapter,
     inspector: Inspector,
+    results: ResultWaits,
     delays: watch::Sender<Arc<Delays>>,
     progress: watch::Sender<Progress>,
     /// The position of the last event that the sagas know of.
@@ -225,6 +229,7 @@ impl RunnerAdapter {
             waiting: PendingRequests::default(),
             jobs: JobAdapter::new(),
             inspector: Inspector::new(inputs.downgrade()),
+            results: ResultWaits::new(inputs.downgrade()),
             delays: watch::Sender::default(),
             progress: watch::Sender::new(Progress::unknown()),
             known_events: None,
@@ -242,6 +247,11 @@ impl RunnerAdapter {
     #[must_use]
     pub fn inspector(&self) -> Inspector {
         self.inspector.clone()
+    }
+
+    #[must_use]
+    pub fn results(&self) -> ResultClient {
+        self.results.client()
     }
 
     /// The access of workers to this runner.
@@ -439,6 +449,7 @@ impl Adapter<Runner> for RunnerAdapter {
             Output::EntryEnded(stats) => telemetry::outbox_entry_finished(stats),
             Output::Finished(finished) => {
                 telemetry::saga_finished(&finished);
+                self.results.finished(&finished);
                 self.targets.watcher.notify(finished);
             }
             Output::StartIgnored(ignored) => {
@@ -483,7 +494,9 @@ impl Adapter<Runner> for RunnerAdapter {
         Clock::skipping()
     }
 
-    fn after_turn(&mut self, machine: &Runner, now: Now) {
+    fn after_turn(&mut self, machine: &Runner, now: Now, txn: &dyn ReadTxn) {
+        self.results.after_turn(progress::checkpoint(machine, Source::Events), txn);
+
         for visit in self.inspector.take_visits() {
             // The visitor asks the broker what is still unread.
             self.consumers.values().for_each(|(consumer, _)| consumer.flush());

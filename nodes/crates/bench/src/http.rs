@@ -60,11 +60,24 @@ impl Client {
         self.command("order", order).await
     }
 
+    /// Places an order, and fails unless the response says that its saga is completed.
+    pub(super) async fn place_and_wait(&mut self, order: &str) -> io::Result<()> {
+        const COMPLETED: &[u8] = br#""status":"completed""#;
+
+        let status = self.command_with("order", order, "?wait=order&wait_ms=30000").await?;
+        let is_completed = self.response.windows(COMPLETED.len()).any(|text| text == COMPLETED);
+        if status == 200 && is_completed { Ok(()) } else { Err(self.unexpected_response()) }
+    }
+
     /// Sends the command `place` to an aggregate.
     pub(super) async fn command(&mut self, aggregate: &str, id: &str) -> io::Result<u16> {
+        self.command_with(aggregate, id, "").await
+    }
+
+    async fn command_with(&mut self, aggregate: &str, id: &str, query: &str) -> io::Result<u16> {
         let body = format!(r#"{{"command":"place","command_id":"place-{id}","payload":{{"cents":900}}}}"#);
         self.send(format!(
-            "POST /v1/commands/{aggregate}/{id}{}content-length: {}\r\n\r\n{body}",
+            "POST /v1/commands/{aggregate}/{id}{query}{}content-length: {}\r\n\r\n{body}",
             self.headers,
             body.len()
         ))

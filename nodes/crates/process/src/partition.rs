@@ -39,7 +39,7 @@ use cloudlysis_core::drain::{Remaining, Report};
 use cloudlysis_core::erasure::Erased;
 use cloudlysis_core::journal::owner::Lost;
 use cloudlysis_core::wire::id::TenantId;
-use cloudlysis_core::{Checks, Driver, Halt, Machine, MarkCounts, Mono, Now, StoreError};
+use cloudlysis_core::{Checks, Driver, Halt, Machine, MarkCounts, Mono, Now, Store, StoreError};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::store::{Commits, HeedStore, Statistics, Writer};
 use cloudlysis_io_nats::worker::Worker;
@@ -578,7 +578,7 @@ impl<M: Machine, E: Adapter<M>, C: Fn() -> M::Config> PartitionRunner<M, E, C> {
         let released = self.commit(store, |store| driver.turn(store, now, backlog.turn(started))).await?;
         telemetry::turn(self.name, waiting - backlog.len(), started.elapsed());
         self.adapter.committed(driver.machine(), released.into_outputs());
-        self.adapter.after_turn(driver.machine(), now);
+        self.adapter.after_turn(driver.machine(), now, &store.begin()?);
 
         if self.sweeping.is_unfinished() {
             self.sweep(store).await?;

@@ -1,7 +1,7 @@
 //! The gRPC service of a runner for the results of sagas. Gateways call it while their clients wait.
 //!
 //! ```text
-//! gateway ─ Get ─► is the tenant here? ─► the message of the command ─► its instance ─ not finished ─► pause, read again
+//! gateway ─ Get ─► is the tenant here? ─► the message of the command ─► wait for the end of its instance
 //! ```
 //!
 //! It reads committed rows, so a result that a client has seen is durable.
@@ -11,23 +11,22 @@
 use super::sagas::Sagas;
 use super::signal_service::Signals;
 use super::{fields, rows};
+use crate::runner::results::{Found, ResultQuery};
 use cloudlysis_core::json;
-use cloudlysis_core::saga::result::{self, Progress};
+use cloudlysis_core::saga::result::Progress;
 use cloudlysis_core::wire::envelope::EventMessage;
 use cloudlysis_core::wire::id::TenantId;
 use cloudlysis_io_nats::client::MessageSelector;
 use cloudlysis_process::admin_error::{AdminError, Kind};
 use cloudlysis_proto::result::result_service_server::ResultService;
 use cloudlysis_proto::result::{GetResultRequest, GetResultResponse};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Request, Response, Status};
 
 /// How long one call waits. A longer wait would delay the drain of a runner.
 pub const WAIT_MS_MAX: u32 = 2_000;
-/// The pauses between two reads grow from the first to the last.
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LAST_PAUSE: Duration = Duration::from_millis(100);
 
 impl Sagas {
     async fn wait_for_result(
@@ -46,34 +45,22 @@ impl Sagas {
         };
         let natives = self.application.borrow().app.natives.clone();
         let message = self.message_of_command(tenant, request).await?;
+        let query =
+            Arc::new(ResultQuery { saga: definition, natives, message, stream_seq: request.stream_seq });
 
-        let mut pause = FIRST_PAUSE;
-        loop {
-            let (id, progress) = rows::read(&self.snapshots.up_to_date().await, |txn| {
-                result::of_command(txn, &definition, &natives, &message, request.stream_seq)
-            })?;
-            if progress.is_final() || Instant::now() >= deadline {
-                let result = match &progress {
-                    Progress::Started { status, result: Some(result) } if status.is_final() => {
-                        json::encode(result)
-                    }
-                    Progress::Started { .. }
-                    | Progress::Pending
-                    | Progress::NotStarted
-                    | Progress::Expired => Vec::new(),
-                };
-                let id = id.map(|id| id.to_string());
-                return Ok(GetResultResponse {
-                    id,
-                    status: progress.as_str().to_owned(),
-                    is_final: progress.is_final(),
-                    result,
-                });
-            }
-
-            sleep_until(deadline.min(Instant::now() + pause)).await;
-            pause = LAST_PAUSE.min(pause * 3 / 2);
+        if request.wait_ms > 0
+            && let Ok(Some(found)) =
+                timeout_at(deadline, self.results.final_progress(Arc::clone(&query))).await
+        {
+            return Ok(response(found));
         }
+
+        // The rows of a runner that has stopped can still be read. They do not change, so the caller must not ask again at once.
+        let (id, progress) = rows::read(&self.snapshots.up_to_date().await, |txn| query.read(txn))?;
+        if !progress.is_final() && Instant::now() < deadline {
+            sleep_until(deadline).await;
+        }
+        Ok(response((id, progress)))
     }
 
     /// The error is the same for all messages that the caller may not know of.
@@ -95,6 +82,19 @@ impl Sagas {
                 format!("the caller has sent no command with the `stream_seq` {}", request.stream_seq);
             AdminError::new(Kind::NotFound, "command_not_found", detail)
         })
+    }
+}
+
+fn response((id, progress): Found) -> GetResultResponse {
+    let result = match &progress {
+        Progress::Started { status, result: Some(result) } if status.is_final() => json::encode(result),
+        Progress::Started { .. } | Progress::Pending | Progress::NotStarted | Progress::Expired => Vec::new(),
+    };
+    GetResultResponse {
+        id: id.map(|id| id.to_string()),
+        status: progress.as_str().to_owned(),
+        is_final: progress.is_final(),
+        result,
     }
 }
 

@@ -5,7 +5,7 @@
 
 use super::rows::{self, PAGE, PageRequest};
 use super::{fields, streams};
-use crate::runner::{Application, Progress};
+use crate::runner::{Application, Progress, ResultClient};
 use cloudlysis_core::dead_letters::{BlockedKey, DeadLetterKey, DeadLetters, Page};
 use cloudlysis_core::manifest::SagaDef;
 use cloudlysis_core::outbox::lane_of_instance;
@@ -40,6 +40,7 @@ pub struct Sagas {
     /// Why calls and commands are delayed. Only the machine knows that.
     pub delays: watch::Receiver<Arc<Delays>>,
     pub progress: watch::Receiver<Progress>,
+    pub results: ResultClient,
 }
 
 /// Identifies an instance.

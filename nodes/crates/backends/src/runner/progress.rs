@@ -15,19 +15,21 @@ pub struct Progress {
     pub deferred: Tenants,
 }
 
+/// The last sequence of a stream that the runner has applied.
+pub(super) fn checkpoint(machine: &Runner, wanted: Source) -> u64 {
+    let consumer = machine.consumers().find(|(source, _)| **source == wanted);
+    consumer.map_or(0, |(_, consumer)| consumer.checkpoint().seq)
+}
+
 impl Progress {
     pub(super) fn unknown() -> Self {
         Self { events_read: 0, results_read: 0, is_behind: true, deferred: Tenants::from_iter([]) }
     }
 
     pub(super) fn of(machine: &Runner) -> Self {
-        let checkpoint = |wanted: Source| {
-            let consumer = machine.consumers().find(|(source, _)| **source == wanted);
-            consumer.map_or(0, |(_, consumer)| consumer.checkpoint().seq)
-        };
         Self {
-            events_read: checkpoint(Source::Events),
-            results_read: checkpoint(Source::Results),
+            events_read: checkpoint(machine, Source::Events),
+            results_read: checkpoint(machine, Source::Results),
             is_behind: machine.is_behind(),
             deferred: machine.deferred_tenants(),
         }

@@ -1,4 +1,4 @@
-//! `cloudlysis bench cost`: counts the allocations, syncs and stored bytes of one command, saga, event of a view, and query.
+//! `cloudlysis bench cost`: counts the allocations, syncs and stored bytes of single operations.
 //!
 //! The nodes, the gateway, the broker and the client run in this process, and one operation runs at a time. Timers allocate and
 //! sync too, and a slow machine has more of that in each operation. So the result is that of a quiet operation: the tenth
@@ -51,10 +51,12 @@ enum Operation {
     ViewEvent,
     /// Over HTTP, with the rows of all those events.
     Query,
+    /// A saga whose client waits for it with `?wait=`.
+    AwaitedSaga,
 }
 
 impl Operation {
-    const ALL: [Self; 4] = [Self::Command, Self::Saga, Self::ViewEvent, Self::Query];
+    const ALL: [Self; 5] = [Self::Command, Self::Saga, Self::ViewEvent, Self::Query, Self::AwaitedSaga];
 
     const fn name(self) -> &'static str {
         match self {
@@ -62,6 +64,7 @@ impl Operation {
             Self::Saga => "saga",
             Self::ViewEvent => "view event",
             Self::Query => "query",
+            Self::AwaitedSaga => "saga, wait",
         }
     }
 }
@@ -158,6 +161,7 @@ impl Installation {
             }
             Operation::ViewEvent => return self.change_view(&id).await,
             Operation::Query => client.get(QUERY).await?,
+            Operation::AwaitedSaga => return client.place_and_wait(&format!("w-{number:03}")).await,
         };
         if status < 300 { Ok(()) } else { Err(client.unexpected_response()) }
     }

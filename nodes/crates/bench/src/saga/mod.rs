@@ -9,7 +9,7 @@
 //! caller waits for the end of its saga before it starts the next one.
 //!
 //! With `--effects http`, callers use the gateway and effects call another process; the audit log is not written. Otherwise
-//! both stay inside the process.
+//! both stay inside the process. With `--client`, callers also have an API key, and learn of the end from `?wait=`.
 
 use super::http::Client;
 use cloudlysis_backends::aggregate::Commands;
@@ -23,6 +23,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,8 +31,9 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-const FILES: [(&str, &str); 5] = [
+const FILES: [(&str, &str); 6] = [
     ("app.yaml", include_str!("app.yaml")),
+    ("access/shop.yaml", include_str!("role.yaml")),
     ("aggregates/order.yaml", include_str!("aggregate.yaml")),
     ("sagas/order.yaml", include_str!("saga.yaml")),
     ("effects/reserve.yaml", include_str!("reserve.yaml")),
@@ -65,6 +67,11 @@ pub enum Entry {
     Aggregate(Commands),
     /// With its URL.
     Gateway(String),
+    /// The gateway, which checks this API key and responds when the saga has finished.
+    Client {
+        url: String,
+        key: String,
+    },
 }
 
 /// The load of the benchmark.
@@ -74,6 +81,8 @@ pub struct Load {
     pub concurrency: usize,
     /// The total number of measured sagas.
     pub count: usize,
+    /// The sagas that are due in a second. Without it, each caller starts its next saga at once.
+    pub rate: Option<NonZeroU32>,
 }
 
 /// The results of the benchmark.
@@ -81,6 +90,8 @@ pub struct Load {
 pub struct Statistics {
     /// `builtin` or `http`.
     pub effects: &'static str,
+    /// Whether the callers had an API key, and waited with `?wait=`.
+    pub client: bool,
     pub broker: String,
     /// What acknowledged messages survive: `power-loss` or `process-crash`. The stores of the nodes always survive both.
     pub durability: &'static str,
@@ -132,7 +143,7 @@ impl Meters {
         let cpu = match entry {
             Entry::Aggregate(_) => clock_gettime(ClockId::ProcessCPUTime),
             // Callers that use HTTP run on this thread, and their time does not count.
-            Entry::Gateway(_) => {
+            Entry::Gateway(_) | Entry::Client { .. } => {
                 clock_gettime(ClockId::ProcessCPUTime) - clock_gettime(ClockId::ThreadCPUTime)
             }
         };
@@ -220,7 +231,7 @@ pub async fn run(
     progress: &(dyn Fn(&str) + Sync),
 ) -> Result<Statistics, SagaBenchError> {
     progress("warming up");
-    let warm_up = Load { count: load.concurrency * WARM_UP, ..load };
+    let warm_up = Load { count: load.concurrency * WARM_UP, rate: None, ..load };
     run_sagas(commands, waiting, warm_up, "warm", &|_| {}).await?;
 
     let before = meters.read(commands);
@@ -247,8 +258,9 @@ pub async fn run(
     Ok(Statistics {
         effects: match commands {
             Entry::Aggregate(_) => "builtin",
-            Entry::Gateway(_) => "http",
+            Entry::Gateway(_) | Entry::Client { .. } => "http",
         },
+        client: matches!(commands, Entry::Client { .. }),
         broker,
         durability,
         dispatch,
@@ -265,7 +277,8 @@ pub async fn run(
     })
 }
 
-/// Runs sagas concurrently, and returns the duration of each.
+/// Runs sagas concurrently, and returns the duration of each. With a rate, that includes the time for which a saga was due
+/// and no caller was free.
 async fn run_sagas(
     commands: &Entry,
     waiting: &Waiting,
@@ -275,18 +288,24 @@ async fn run_sagas(
 ) -> Result<Vec<Duration>, SagaBenchError> {
     let next = AtomicUsize::new(0);
     let finished = AtomicUsize::new(0);
+    let began = Instant::now();
     let caller = || async {
         let mut durations = Vec::new();
         let mut caller = match commands {
             Entry::Aggregate(commands) => Caller::InProcess(commands),
             Entry::Gateway(url) => Caller::Http(Client::connect(url, None).await?),
+            Entry::Client { url, key } => Caller::Waiting(Client::connect(url, Some(key)).await?),
         };
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);
             if number >= load.count {
                 return Ok::<_, SagaBenchError>(durations);
             }
-            durations.push(run_saga(&mut caller, waiting, &format!("{name}-{number}")).await?);
+
+            let due = load.rate.map(|rate| began + Duration::from_secs(number as u64) / rate.get());
+            let started = start_at(due).await;
+            run_saga(&mut caller, waiting, &format!("{name}-{number}")).await?;
+            durations.push(started.elapsed());
             done(finished.fetch_add(1, Ordering::Relaxed) + 1);
         }
     };
@@ -295,35 +314,47 @@ async fn run_sagas(
     Ok(futures_util::future::try_join_all(callers).await?.concat())
 }
 
+/// Waits until a saga is due. Returns the time from which its duration counts.
+async fn start_at(due: Option<Instant>) -> Instant {
+    match due {
+        Some(due) if due <= Instant::now() => return due,
+        // The timer can be a millisecond late, which is not the fault of the nodes.
+        Some(due) => tokio::time::sleep_until(due.into()).await,
+        None => {}
+    }
+    Instant::now()
+}
+
 enum Caller<'c> {
     InProcess(&'c Commands),
     Http(Client),
+    Waiting(Client),
 }
 
-/// Places an order, and returns the time until its saga has finished.
-async fn run_saga(
-    caller: &mut Caller<'_>,
-    waiting: &Waiting,
-    order: &str,
-) -> Result<Duration, SagaBenchError> {
+/// Places an order, and waits until its saga has finished.
+async fn run_saga(caller: &mut Caller<'_>, waiting: &Waiting, order: &str) -> Result<(), SagaBenchError> {
     let id = EntityId::parse(order).expect("a valid id");
-    let command_id = CommandId::parse(&format!("place-{order}")).expect("a valid id");
 
-    // Before the command, because the saga can finish before the command has its response.
-    let finished = waiting.wait_for(&id);
-
-    let started = Instant::now();
-    match caller {
-        Caller::InProcess(commands) => submit(commands, id, command_id).await?,
+    // `wait_for` comes before the command, because the saga can finish before the command has its response.
+    let finished = match caller {
+        Caller::Waiting(client) => return Ok(client.place_and_wait(order).await?),
+        Caller::InProcess(commands) => {
+            let finished = waiting.wait_for(&id);
+            let command_id = CommandId::parse(&format!("place-{order}")).expect("a valid id");
+            submit(commands, id, command_id).await?;
+            finished
+        }
         Caller::Http(client) => {
+            let finished = waiting.wait_for(&id);
             if client.place(order).await? != 202 {
                 return Err(client.unexpected_response().into());
             }
+            finished
         }
-    }
+    };
 
     match tokio::time::timeout(SAGA_WITHIN, finished).await {
-        Ok(Ok(())) => Ok(started.elapsed()),
+        Ok(Ok(())) => Ok(()),
         Ok(Err(_)) | Err(_) => Err(SagaBenchError::Stuck),
     }
 }
@@ -376,7 +407,9 @@ impl Statistics {
     /// The results as a table.
     #[must_use]
     pub fn text(&self) -> String {
-        let path = if self.effects == "http" {
+        let path = if self.client {
+            "clients with an API key and `?wait=`, effects over HTTP"
+        } else if self.effects == "http" {
             "commands and effects over HTTP"
         } else {
             "state machines only, no HTTP"

@@ -1,7 +1,7 @@
 //! The adapter of a machine: it connects the machine with real I/O.
 
 use cloudlysis_core::drain::Report;
-use cloudlysis_core::{Machine, Now};
+use cloudlysis_core::{Machine, Now, ReadTxn};
 use cloudlysis_io_nats::clock::Clock;
 use cloudlysis_io_nats::store::Usage;
 use cloudlysis_io_nats::task;
@@ -17,8 +17,8 @@ pub trait Adapter<M: Machine>: Send + 'static {
         Clock::default()
     }
 
-    /// Called when the outputs of the turn at this time were performed.
-    fn after_turn(&mut self, _machine: &M, _now: Now) {}
+    /// Called when the outputs of the turn at this time were performed. All rows of `txn` are durable.
+    fn after_turn(&mut self, _machine: &M, _now: Now, _txn: &dyn ReadTxn) {}
 
     /// Performs the outputs of a turn.
     fn committed(&mut self, _machine: &M, outputs: Vec<M::Output>) {

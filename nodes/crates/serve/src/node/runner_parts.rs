@@ -124,6 +124,7 @@ pub(super) fn admin(
             operator: operator.clone(),
             delays: adapter.delays(),
             progress: adapter.progress(),
+            results: adapter.results(),
         }),
         schedules: runs_sagas(mode).then(|| Schedules {
             application: application.clone(),

@@ -1,0 +1,3 @@
+role: shop
+commands: { order.place: {} }
+results: [order]
