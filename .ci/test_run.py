@@ -140,6 +140,13 @@ class Run(unittest.TestCase):
         self.assertEqual(self.steps(), ["build", "browser", "medium"])
         self.assertEqual(self.steps(failing="browser"), ["build", "browser", "short"])
 
+    def test_a_changed_step_without_time_is_named(self):
+        self.write(".ci/steps.txt", "build 1 20 0\nbrowser 3 1000 0 web\nshort 3 1 0\n")
+        self.write("web", "second")
+        self.assertEqual(self.steps(), ["build", "short"])
+        self.assertRegex(self.call().stdout, r"browser +NOT RUN.*\nshort .*passed\ntotal")
+        self.assertEqual(self.steps("browser"), ["browser"])
+
     def test_a_new_file_is_a_change(self):
         self.write(".ci/steps.txt", TABLE.replace("web", "*.html"))
         self.steps("short", "medium", "browser")
