@@ -2,13 +2,12 @@
 
 use super::bench_nodes::{
     common, connect, create_empty_streams, start_embedded_broker, start_gateway, wait_until_ready,
-    with_runner,
 };
 use super::bench_saga::begin_journal;
 use super::output::Table;
 use super::{VerbError, print};
 use cloudlysis_backends::runner::Watcher;
-use cloudlysis_backends::upstream::Upstream;
+use cloudlysis_backends::upstream::{Local, Upstream};
 use cloudlysis_bench::child::Server;
 use cloudlysis_bench::cost::{self, Cost, Installation};
 use cloudlysis_bench::saga::Waiting;
@@ -67,7 +66,8 @@ pub(super) async fn run(cluster: Option<Address>, json: bool) -> Result<(), Verb
         wait_until_ready(node).await?;
     }
 
-    let nodes = with_runner(commands, Some(queries), &runner);
+    let router = projection.services.clone().merge(runner.services.clone());
+    let nodes = Upstream::local(Local { commands, queries: Some(queries), router, replicas: None });
     let (_stop, stopping) = watch::channel(false);
     let sync_count = embedded.as_ref().map(|embedded| embedded.sync_count());
     let broker_syncs = move || sync_count.as_ref().map_or(0, |count| count());

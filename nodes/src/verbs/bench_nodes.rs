@@ -2,10 +2,8 @@
 
 use super::VerbError;
 use cloudlysis_backends::admin::deployments::Deployments;
-use cloudlysis_backends::aggregate::Commands;
-use cloudlysis_backends::projection::Queries;
 use cloudlysis_backends::runner::OutboxHold;
-use cloudlysis_backends::upstream::{Local, Upstream};
+use cloudlysis_backends::upstream::Upstream;
 use cloudlysis_backends::versions::Versions;
 use cloudlysis_bench::saga::SagaBenchError;
 use cloudlysis_core::Outcome;
@@ -100,11 +98,6 @@ pub(super) async fn wait_until_ready(node: &Node) -> Result<(), VerbError> {
         return Err(VerbError::Halted(format!("{}: {:?}", node.name, node.status.borrow().not_ready)));
     }
     Ok(())
-}
-
-/// The nodes as the gateway calls them, now with the services of a runner.
-pub(super) fn with_runner(commands: Commands, queries: Option<Queries>, runner: &Node) -> Upstream {
-    Upstream::local(Local { commands, queries, router: runner.services.clone(), replicas: None })
 }
 
 /// Starts a gateway in this process, and returns its URL. With a grants file, it enforces the access rules.

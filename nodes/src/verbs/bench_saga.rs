@@ -2,12 +2,11 @@
 
 use super::bench_nodes::{
     common, connect, create_empty_streams, start_embedded_broker, start_gateway, wait_until_ready,
-    with_runner,
 };
 use super::{VerbError, print};
 use crate::cli::{BenchEffects, BenchJournal, BenchSagaArguments, Durability};
 use cloudlysis_backends::runner::Watcher;
-use cloudlysis_backends::upstream::Upstream;
+use cloudlysis_backends::upstream::{Local, Upstream};
 use cloudlysis_bench::child::Server;
 use cloudlysis_bench::http::on_own_thread;
 use cloudlysis_bench::saga::{self, Conditions, Entry, Load, Meters, Waiting};
@@ -89,7 +88,8 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
         BenchEffects::Builtin => measure(Entry::Aggregate(commands)).await,
         BenchEffects::Http => {
             let (_stop, stopping) = watch::channel(false);
-            let nodes = with_runner(commands, None, &runner);
+            let router = runner.services.clone();
+            let nodes = Upstream::local(Local { commands, queries: None, router, replicas: None });
             let entry = if arguments.client {
                 let grants = temporary.path().join("grants.yaml");
                 let key = grant_new_key(&grants).map_err(system_error("a grants file"))?;
