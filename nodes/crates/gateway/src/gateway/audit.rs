@@ -26,8 +26,6 @@ const STREAM: &str = cloudlysis_io_nats::names::AUDIT_STREAM;
 const QUEUED_MAX: u32 = 50_000;
 /// Records that are published at the same time.
 const BATCH_MAX: usize = 256;
-/// The pause after a batch that is not full. The broker syncs for each batch, and commands would wait for that.
-const BATCH_PAUSE: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
 const FLUSH_WITHIN: Duration = Duration::from_secs(2);
@@ -207,7 +205,6 @@ async fn publish(
     let mut is_failing = false;
     let mut pause = RETRY_PAUSE;
     while !batch.is_empty() || queued.recv_many(&mut batch, BATCH_MAX).await > 0 {
-        let is_full = batch.len() == BATCH_MAX;
         let responses = std::mem::take(&mut batch).into_iter().map(|record| publish_one(&broker, record));
         for (response, record) in join_all(responses).await {
             if let PublishResponse::Acked { .. } = response {
@@ -232,9 +229,6 @@ async fn publish(
             create(&broker, config).await;
         } else {
             pause = RETRY_PAUSE;
-            if !is_full {
-                tokio::time::sleep(BATCH_PAUSE).await;
-            }
         }
     }
 }
