@@ -5,6 +5,7 @@ use super::bench_nodes::{
 };
 use super::{VerbError, print};
 use crate::cli::{BenchEffects, BenchJournal, BenchSagaArguments, Durability};
+use cloudlysis_backends::aggregate::Commands;
 use cloudlysis_backends::runner::Watcher;
 use cloudlysis_backends::upstream::{Local, Upstream};
 use cloudlysis_bench::child::Server;
@@ -12,6 +13,7 @@ use cloudlysis_bench::http::on_own_thread;
 use cloudlysis_bench::saga::{self, Conditions, Entry, Load, Meters, Waiting};
 use cloudlysis_core::journal::Limits;
 use cloudlysis_core::journal::stream::{JournalName, Part};
+use cloudlysis_core::manifest::App;
 use cloudlysis_core::partitions::Origin;
 use cloudlysis_core::wire::stream::StreamCapacity;
 use cloudlysis_gateway::authentication::new_key;
@@ -88,18 +90,8 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
         BenchEffects::Builtin => measure(Entry::Aggregate(commands)).await,
         BenchEffects::Http => {
             let (_stop, stopping) = watch::channel(false);
-            let router = runner.services.clone();
-            let nodes = Upstream::local(Local { commands, queries: None, router, replicas: None });
-            let entry = if arguments.client {
-                let grants = temporary.path().join("grants.yaml");
-                let key = grant_new_key(&grants).map_err(system_error("a grants file"))?;
-                Entry::Client {
-                    url: start_gateway(Arc::clone(&common.app), nodes, Some(&grants), stopping).await?,
-                    key,
-                }
-            } else {
-                Entry::Gateway(start_gateway(Arc::clone(&common.app), nodes, None, stopping).await?)
-            };
+            let grants = arguments.client.then(|| temporary.path().join("grants.yaml"));
+            let entry = gateway_entry(&common.app, commands, &runner, grants.as_deref(), stopping).await?;
             on_own_thread(|| measure(entry)).await.map_err(system_error("a thread"))?
         }
     };
@@ -117,6 +109,27 @@ pub(super) async fn run(arguments: BenchSagaArguments) -> Result<(), VerbError> 
         print(&statistics.text());
     }
     Ok(stopped.done()?)
+}
+
+/// Starts the gateway. With the path for a grants file, callers get an API key and wait with `?wait=`.
+async fn gateway_entry(
+    app: &Arc<App>,
+    commands: Commands,
+    runner: &node::Node,
+    grants: Option<&Path>,
+    stopping: watch::Receiver<bool>,
+) -> Result<Entry, VerbError> {
+    let key = grants.map(grant_new_key).transpose();
+    let key = key.map_err(|source| VerbError::System { what: "a grants file", source })?;
+
+    let router = runner.services.clone();
+    let nodes = Upstream::local(Local { commands, queries: None, router, replicas: None });
+    let url = start_gateway(Arc::clone(app), nodes, grants, stopping).await?;
+
+    Ok(match key {
+        Some(key) => Entry::Client { url, key },
+        None => Entry::Gateway(url),
+    })
 }
 
 /// Writes a grants file for a new API key, and returns that key.
